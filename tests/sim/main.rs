@@ -14,7 +14,7 @@
 //! ZOO_SIM_SEED=7 cargo test --release --test sim seeds -- --nocapture one of them, with a trace
 //! ```
 //!
-//! The same seed gives the same run, on every machine. A seed that has failed once is kept in [`KEPT`] for ever.
+//! The same seed gives the same run, on every machine. A seed that has failed once is listed in [`kept`].
 #![allow(unreachable_pub, reason = "the modules of a test have no other users than each other")]
 
 mod client;
@@ -25,6 +25,7 @@ mod ensemble;
 mod faults;
 mod files;
 mod handles;
+mod kept;
 mod lease;
 mod ledger;
 mod linear;
@@ -43,30 +44,6 @@ use std::io::Write;
 
 use plan::{Plan, Sabotage};
 use runner::{Tally, env_number, run_seeds};
-
-/// Seeds that have found something, always run first:
-/// 1, 10 and 33 the lines in which a learner's clients wait; 3 the zxid of a `sync` at the start of an epoch; 43 and 42 a learner that
-/// stood down between applying and logging; 49 a connection that is given up; 189 and 260 epochs without a transaction; 642 and 282 a
-/// vote with an older epoch than its ACKEPOCH; 854 a held request that came too late; 4128 a promise that a wiped disk forgot; 17375 a member that alone
-/// had promised a later epoch; 16980 a leader's state for which
-/// there was no room; 29054 a request that came late over a connection that its client had left; 332 an established leader that a
-/// reconfiguration kept a follower from joining; 1319 a learner for whom a reconfiguration held that was only proposed;
-/// 2127 and 2571 a newcomer's part of the history, which is more than is usual between two snapshots, 10361 a member that
-/// was sent the state at the start of an epoch in which nothing is written (both the checker's fault); 122282 a reconfiguration that
-/// needs servers which have just gone down (the checker's fault); 196353 a client that comes back to a learner while what it had
-/// asked for there, and left, waits for room at the leader; 316441 a start that fails before what it has read is synced (the checker's
-/// fault); 324954 a disk that stays full while no snapshot can be written (the checker's fault); 452268 one of
-/// two that are left needs the other's whole state, and hid its history from a leader that still had to win its epoch; 757670 and
-/// 754565 a server with a full disk that each leader in turn was elected with and waited for; 823332 a reconfiguration after which
-/// those with full disks were needed (the checker's fault); 875896 a log that has room until it tries, and a member that voted for that;
-/// 1019931 one with a full disk that came back into the election before the others had done; 64 what a server acknowledged before its disk
-/// was lost (the checker's fault); 325 damage that a start finds after a quorum was healed (the checker's fault); 1250 a member that a
-/// proposed reconfiguration adds, with more than the voters that do not know it.
-const KEPT: &[u64] = &[
-    1, 3, 10, 33, 42, 43, 49, 189, 260, 282, 642, 854, 4128, 16980, 17375, 29054, 332, 1319, 2127, 2571, 10361, 122282,
-    196353, 316441, 324954, 452268, 757670, 754565, 823332, 875896, 1019931, 64, 325, 1250, 10014, 11467, 16936, 17736,
-    32808, 34993, 101098, 102539, 126545,
-];
 
 /// Seeds that are run unless told otherwise.
 const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 2_000 };
@@ -94,8 +71,7 @@ fn seeds() {
     }
     let from = env_number("ZOO_SIM_FROM").unwrap_or(0);
     let count = env_number("ZOO_SIM_SEEDS").unwrap_or(SEEDS);
-    let tally =
-        run_seeds(KEPT.iter().copied().chain(from..from + count), |seed| Plan::of(seed, None), runner::FAILURES_MAX);
+    let tally = run_seeds(kept::seeds().chain(from..from + count), |seed| Plan::of(seed, None), runner::FAILURES_MAX);
     say(&tally.figures());
     if count >= 500 {
         // The runs have to meet what they are there for, and nearly all that clients were told has to be judged.

@@ -4,6 +4,7 @@
 use zoo_server::ids::Zxid;
 
 use crate::cuts::old_version;
+use crate::kept;
 use crate::random::Random;
 
 /// A fault that is put into the servers or their surroundings by hand, to show that the checkers see it.
@@ -216,8 +217,7 @@ impl Plan {
             Some(sabotage) if !sabotage.is_possible_alone() => participants.max(3),
             _ => participants,
         };
-        // Seeds that are kept for what they found stay what they were.
-        let is_kept = crate::KEPT.contains(&seed);
+        let is_early = kept::is_early(seed);
         let observers = if participants > 1 && random.one_in(4) { 1 + random.index(2) } else { 0 };
         let grown = {
             let mut random = Random::new(seed ^ 0x6e0);
@@ -232,7 +232,7 @@ impl Plan {
                 at: random.between(1_500_000, 5_000_000),
                 server: first,
                 lagging: (first + 1) % participants,
-                restores_log: !is_kept && sabotage.is_none() && Random::new(seed ^ 0xbac0).one_in(3),
+                restores_log: !is_early && sabotage.is_none() && Random::new(seed ^ 0xbac0).one_in(3),
                 absent: (first + 2) % participants,
                 absent_for: WIPED_FOR + random.below(4_000_000),
             };
@@ -249,7 +249,7 @@ impl Plan {
             clients: 2 + random.index(4),
             doubles: match sabotage {
                 Some(Sabotage::DeafShard | Sabotage::EndlessLease) => 1,
-                _ if is_kept => 0,
+                _ if is_early => 0,
                 _ => {
                     let mut random = Random::new(seed ^ 0xd0b1e);
                     if random.one_in(3) { 1 + random.index(2) } else { 0 }
@@ -328,7 +328,7 @@ impl Plan {
         if self.past.is_none() && random.one_in(4) {
             self.old_files = Some(old_version(&mut random));
         }
-        if !crate::KEPT.contains(&self.seed) && Random::new(self.seed ^ 0x6203).one_in(3) {
+        if !kept::is_early(self.seed) && Random::new(self.seed ^ 0x6203).one_in(3) {
             (self.grows_from_one, self.founders) = (true, 1);
             self.faults.clear();
         }

@@ -432,7 +432,7 @@ impl World {
         let is_mixed = Random::new(seed).one_in(4);
         let process = u64::from(self.servers[server].life) << 8 | server as u64;
         let is_apache = is_mixed && Random::new(seed ^ (process << 16)).one_in(2);
-        !is_apache && !crate::KEPT.contains(&self.plan.seed)
+        !is_apache && !crate::kept::is_early(self.plan.seed)
     }
 
     /// A process ends.

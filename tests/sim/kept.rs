@@ -1,0 +1,64 @@
+//! Seeds that have found a fault. Every run starts with them.
+//!
+//! A seed keeps its plan: servers, clients and kinds of faults. Its order of events changes whenever the servers send
+//! other messages. So a kept seed does not replace a test of the fault itself.
+
+/// These seeds are older than second handles, restored logs, growth from one server and session keys, and run without them.
+const EARLY: &[u64] = &[
+    1,       // The queues in which a learner's clients wait.
+    10,      // The same.
+    33,      // The same.
+    3,       // The zxid of a `sync` at the start of an epoch.
+    42,      // A learner stepped down between applying and logging.
+    43,      // The same.
+    49,      // An abandoned connection.
+    64,      // Checker: acknowledgements of a server before its disk was lost.
+    189,     // Epochs without a transaction.
+    260,     // The same.
+    282,     // A vote had an older epoch than its ACKEPOCH.
+    642,     // The same.
+    325,     // Checker: a start found damage after a quorum was healed.
+    332,     // A reconfiguration kept a follower from joining an established leader.
+    854,     // A held request came too late.
+    1250,    // A proposed member had a longer log than the voters that did not know it.
+    1319,    // A learner activated an uncommitted configuration.
+    2127,    // Checker: a new member received more records than is usual between two snapshots.
+    2571,    // The same.
+    4128,    // A wiped disk forgot a promise.
+    10361,   // Checker: a member received a snapshot at the start of an epoch without writes.
+    16980,   // There was no disk space for the leader's snapshot.
+    17375,   // A single member had promised a later epoch.
+    29054,   // A request came late over a connection that its client had left.
+    122282,  // Checker: a reconfiguration needed servers that had just gone down.
+    196353,  // A client returned to a learner while its old request waited for disk space at the leader.
+    316441,  // Checker: a start failed before it had synced what it had read.
+    324954,  // Checker: no snapshot could be written to a disk that stayed full.
+    452268,  // One of two remaining members needed a snapshot, and hid its history from a leader that needed its vote.
+    754565,  // Each leader in turn waited for a voter with a full disk.
+    757670,  // The same.
+    823332,  // Checker: a reconfiguration needed servers with full disks.
+    875896,  // A member voted because its log seemed to have space.
+    1019931, // A member with a full disk returned to the election before the others had finished.
+];
+
+/// These seeds run with their ordinary plan. Add new ones here.
+const LATER: &[u64] = &[
+    10014,  // With a full disk, a server followed in an epoch that was not durable.
+    11467,  // A power cut hit a server whose log ended before its snapshot, and it never started again.
+    16936,  // A reconfiguration needed a member whose history was not proven.
+    17736,  // Checker: a refused request of a second handle.
+    32808,  // This and the next four: reconfigurations within a snapshot, and elections among empty members.
+    34993,  // See above.
+    101098, // See above.
+    102539, // See above.
+    126545, // See above.
+    125269, // A lagging follower answered on the old connection of a session that had moved.
+];
+
+pub fn seeds() -> impl Iterator<Item = u64> {
+    EARLY.iter().chain(LATER).copied()
+}
+
+pub fn is_early(seed: u64) -> bool {
+    EARLY.contains(&seed)
+}
