@@ -92,7 +92,8 @@ struct Device {
     interrupted: Vec<(u64, u64, Vec<u8>)>,
     /// Operations so far, for [`SimDisk::cut_power_after`].
     operations: u64,
-    history: Vec<String>,
+    /// Operation, file and offset.
+    history: Vec<(&'static str, String, u64)>,
     cut_after: Option<u64>,
     capacity: Option<u64>,
     /// What is written over needs room, too.
@@ -250,7 +251,7 @@ impl SimDisk {
 
     /// What the operations were, one line each.
     pub fn history(&self) -> Vec<String> {
-        self.device().history.clone()
+        self.device().history.iter().map(|(operation, file, offset)| format!("{operation} {file} {offset}")).collect()
     }
 
     /// Freezes the disk once `operations` were made in all: every later one fails and changes nothing.
@@ -383,7 +384,7 @@ impl Device {
             return Err(failed(operation, file, offset, "the power is off"));
         }
         self.operations += 1;
-        self.history.push(format!("{operation} {file} {offset}"));
+        self.history.push((operation, file.to_owned(), offset));
         Ok(())
     }
 
@@ -451,7 +452,17 @@ impl Device {
             change.apply(&mut self.names_synced);
         }
         self.name_changes_synced += count as u64;
+        if self.name_changes.is_empty() {
+            self.free_unreachable();
+        }
         Ok(())
+    }
+
+    /// Frees the files that are not open and that no power cut can bring back.
+    fn free_unreachable(&mut self) {
+        let open = self.open.values().map(|(inode, _)| inode);
+        let reachable = self.names.values().chain(self.names_synced.values()).chain(open);
+        self.inodes.retain(|inode, _| reachable.clone().any(|other| other == inode));
     }
 
     fn perform_on_file(&mut self, file: FileId, operation: &mut Operation) -> Result<(), DiskError> {
