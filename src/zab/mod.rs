@@ -88,6 +88,9 @@ pub const EPOCH_MAX: Epoch = Epoch(i32::MAX as u32 - 1);
 /// snapshot is installed.
 const INSTALLING: Zxid = Zxid(-1);
 
+/// Most unanswered questions for a lease on one link. A learner asks twice per tick.
+const QUESTIONS_MAX: usize = 64;
+
 /// Room for actions that is kept while there are none: a synchronisation may bring hundreds of thousands at once.
 const ACTIONS_KEEP: usize = 1 << 14;
 
@@ -192,8 +195,9 @@ impl Options {
         Duration::from_millis(self.epoch_patience_ms).min(self.init_timeout())
     }
 
-    /// How long a member answers reads after its state was last known to be current. Pings come every half tick, so two may be lost. With
-    /// half a tick for the transfer, no client gets answers for an ended session for longer than two ticks.
+    /// How long a member answers reads after its state was last known to be current. It renews the lease every half tick,
+    /// so a renewal may be a tick late. A learner's lease starts up to a quarter tick after its leader's. So no client
+    /// gets answers for an ended session for longer than two ticks.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }

@@ -5,28 +5,23 @@
 //! - a member that applies the end of a session closes all connections that the session has or had there, half a tick later at most. Their
 //!   clients may have nothing to ask, and believe that they hold their locks until they are told.
 //!
-//! What counts is when the server sends the answer. A learner that is cut off together with a leader cannot know, and serves until that
-//! leader notices: `syncLimit` later. On a leader, on the server that has applied the end, and on the one that has both connections, two
-//! ticks are the bound in any case. A server that has stood still is not excused.
+//! The time at which the server sends the answer counts. The bounds also hold for a server that was suspended, that lags,
+//! or that is cut off together with its leader.
 
 use std::collections::BTreeMap;
 
 use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::replica::message::Standing;
 use zoo_server::wire::connect::ConnectResponse;
 use zoo_server::wire::error_code::ErrorCode;
 use zoo_server::wire::header::{ReplyHeader, Xid};
 use zoo_server::wire::jute::Reader;
 
-use crate::ensemble::SYNC_LIMIT;
 use crate::network::StreamId;
 use crate::shard::Said;
 use crate::world::World;
 
 /// Ticks for which a session's connections may be answered after it is over, or has another one.
 const GRACE_TICKS: u64 = 2;
-/// The same on a learner that is cut off with its leader: that one notices when nothing has come for `syncLimit`, and looks once a tick.
-const CUT_OFF_TICKS: u64 = SYNC_LIMIT as u64 + 1 + GRACE_TICKS;
 
 /// How a session ended.
 #[derive(Default)]
@@ -41,8 +36,6 @@ struct End {
 #[derive(Clone, Copy)]
 struct Answered {
     server: usize,
-    /// By a server that leads, or believes so.
-    by_leader: bool,
     first: u64,
     last: u64,
 }
@@ -100,9 +93,8 @@ impl Handles {
         let Answered { server, last: at, .. } = now;
         if let Some(end) = self.ends.get(&session) {
             let here = end.applied.get(&server).map(|applied| applied + GRACE_TICKS * tick);
-            let ticks = if now.by_leader { GRACE_TICKS } else { CUT_OFF_TICKS };
-            let anywhere = end.decided.map(|decided| decided + ticks * tick);
-            if let Some(until) = here.or(anywhere).filter(|until| at > *until) {
+            let anywhere = end.decided.map(|decided| decided + GRACE_TICKS * tick);
+            if let Some(until) = here.into_iter().chain(anywhere).find(|until| at > *until) {
                 let late = at - until;
                 return Err(format!(
                     "server {server} answers a connection of session {session}, which is over, {late} µs late"
@@ -114,8 +106,7 @@ impl Handles {
         own.last = at;
         let own = *own;
         for (other, one) in connections.iter().filter(|(other, _)| **other != stream) {
-            let ticks = if one.server == server { GRACE_TICKS } else { CUT_OFF_TICKS };
-            let until = one.first.max(own.first) + ticks * tick;
+            let until = one.first.max(own.first) + GRACE_TICKS * tick;
             if one.last > until && at > until {
                 let there = one.server;
                 return Err(format!(
@@ -166,8 +157,7 @@ impl World {
             return;
         }
         let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
-        let by_leader = self.servers[server].standing() == Some(Standing::Leading);
-        let answered = Answered { server, by_leader, first: now, last: now };
+        let answered = Answered { server, first: now, last: now };
         let verdict = self.ledger.handles.answered(said.session, said.stream, answered, tick);
         self.check(verdict);
     }

@@ -66,14 +66,27 @@ impl Leader {
         }
     }
 
-    /// Confirms to learners that they are up to date. This needs a lease, because there may be another leader by now.
+    /// Confirms to learners that they are up to date.
+    ///
+    /// There may be another leader by now, so a learner's lease must not last much longer than this leader's. A quorum
+    /// must have followed at most a quarter tick before the question arrived. Otherwise the leader pings it first.
     pub(super) fn answer_questions(&mut self) {
-        if self.links.values().all(|link| link.questions == 0) || self.now > self.serves_until() {
+        if self.links.values().all(|link| link.questions.is_empty()) {
             return;
         }
+        let quarter_tick = self.half_tick / 2;
+        let covers = |round: Option<Instant>, asked: Instant| round.is_some_and(|round| asked <= round + quarter_tick);
+        let confirmed_at = self.rounds.confirmed_at;
         for id in self.links_in(Stage::Serving) {
-            let questions = self.links.get_mut(&id).map_or(0, |link| std::mem::take(&mut link.questions));
-            (0..questions).for_each(|_| self.revalidated(id, SessionId::NONE, false));
+            while let Some(link) = self.links.get_mut(&id)
+                && link.questions.pop_front_if(|asked| covers(confirmed_at, *asked)).is_some()
+            {
+                self.revalidated(id, SessionId::NONE, false);
+            }
+        }
+        let newest_round = self.rounds.open.back().map(|(_, began)| *began);
+        if self.links.values().filter_map(|link| link.questions.back()).any(|asked| !covers(newest_round, *asked)) {
+            self.ping_all();
         }
     }
 }

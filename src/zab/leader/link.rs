@@ -7,6 +7,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
 use crate::wire::session_key::KeyUse;
+use crate::zab::QUESTIONS_MAX;
 
 /// Most pings that a learner may owe an answer to; it is sent no more until it answers. What it sends besides decides whether
 /// it is alive.
@@ -80,8 +81,8 @@ pub(super) struct Link {
     pub(super) heard: Instant,
     /// Until it has answered this round, what it sends may be old.
     pub(super) trusted_from: u64,
-    /// How often it has asked whether it is up to date, and has no answer.
-    pub(super) questions: u32,
+    /// When the learner's unanswered questions for a lease arrived, oldest first.
+    pub(super) questions: VecDeque<Instant>,
     pub(super) requests: u64,
 }
 
@@ -110,7 +111,7 @@ impl Link {
             confirmed_round: 0,
             heard: Instant(0),
             trusted_from: 0,
-            questions: 0,
+            questions: VecDeque::new(),
             requests: 0,
         }
     }
@@ -136,6 +137,13 @@ impl Link {
             self.trusted_from = next_round;
         }
         self.heard = now;
+    }
+
+    /// The learner asks for a lease. A dropped question is safe: the learner matches answers with its oldest questions.
+    pub(super) fn asked(&mut self, now: Instant) {
+        if self.questions.len() < QUESTIONS_MAX {
+            self.questions.push_back(now);
+        }
     }
 
     /// Whether what it says shows that a voter follows.

@@ -65,9 +65,6 @@ pub const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
 /// that is farther behind is closed, and comes again with a DIFF or a snapshot.
 pub const LINK_BYTES_MAX: u64 = 1 << 30;
 
-/// Most unanswered questions of one learner. It asks once each time that it was suspended.
-const QUESTIONS_MAX: u32 = 1024;
-
 /// What the leader wants done, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaderAction {
@@ -426,7 +423,7 @@ impl Leader {
                 let password = packet.data.as_deref().and_then(revalidated_password);
                 if session == SessionId::NONE {
                     // Not about a session: see `learner::lease`.
-                    link.questions = (link.questions + 1).min(QUESTIONS_MAX);
+                    link.asked(now);
                     self.acks_changed = true;
                 } else {
                     self.act(LeaderAction::Revalidate { link: id, session, timeout_ms, password });

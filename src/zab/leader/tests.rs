@@ -968,7 +968,15 @@ fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease(
     leader.packet(woken, A, question(), &history());
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
-    assert_eq!(actions(&mut leader), [answer]);
+    assert_eq!(actions(&mut leader), std::slice::from_ref(&answer));
+    // The leader still has its lease, but the learner's would last much longer. One round covers all questions.
+    let later = woken + Duration::from_millis(600);
+    for pings in [vec![PacketType::PING], vec![]] {
+        leader.packet(later, A, question(), &history());
+        assert_eq!(kinds(&actions(&mut leader), A), pings);
+    }
+    leader.packet(later, A, packet(PacketType::PING, START), &history());
+    assert_eq!(actions(&mut leader), [answer.clone(), answer]);
 }
 
 /// A session that leaves a learner is named in a ping at once, one that the learner goes on to hear of in the next; never behind the

@@ -68,7 +68,7 @@ impl Learner {
                 let (session, valid) = decode_revalidated(data.as_deref().unwrap_or_default())
                     .map_err(|error| Refusal::protocol(format!("REVALIDATE: {error}")))?;
                 if session == SessionId::NONE {
-                    self.currency.answered();
+                    self.lease.answered();
                 } else {
                     self.act(LearnerAction::Revalidated { session, valid });
                 }

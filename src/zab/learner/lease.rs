@@ -1,84 +1,57 @@
 //! The learner's lease: until when it may answer reads. It may miss the end of a session for two ticks at most.
 //!
-//! The leader pings every half tick, so a packet from it shows that this server's state is current. After this process was suspended,
-//! packets may have waited in the socket, and the connection may be closed after them. So the learner asks the leader. The answer shows
-//! that the state was current when the process resumed.
+//! A packet from the leader does not show that this server is up to date. The packet may have waited in a backlog, or
+//! in the socket while this process was suspended. So the learner asks the leader every half tick. The answer follows
+//! everything that the leader has committed before, and the lease starts when the question was sent.
 //!
-//! The learner also asks if the leader was silent for most of a tick. The leader may have a longer `tickTime`, for example while an
-//! operator changes it on one member after the other, and clients must not wait for its next ping.
-//!
-//! The question is a REVALIDATE of session 0, which never exists. Every leader answers it at once, after everything that it has committed
-//! before. The answer to a SYNC might have to wait for the leader's disk or a slow quorum.
+//! The question is a REVALIDATE of session 0, which never exists. Apache's leaders answer it, too. The answer to a SYNC
+//! might have to wait for the leader's disk.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{Learner, LearnerPhase};
 use crate::ids::{SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, revalidate_to_bytes};
+use crate::zab::QUESTIONS_MAX;
 
-/// How current the state is.
-#[derive(Debug)]
-pub(super) struct Currency {
-    /// It was current at this instant.
-    at: Instant,
-    /// This process woke up at this instant, and what comes from the leader may be old.
-    woke_up: Option<Instant>,
-    /// Questions that the leader has not answered.
-    unanswered: u32,
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    /// When the newest answered question was sent.
+    start: Option<Instant>,
+    /// When the unanswered questions were sent, oldest first.
+    questions: VecDeque<Instant>,
+    next_question: Instant,
 }
 
-impl Currency {
-    pub(super) const fn new(now: Instant) -> Self {
-        Self { at: now, woke_up: None, unanswered: 0 }
-    }
-
-    /// A packet came.
-    pub(super) const fn heard(&mut self, now: Instant) {
-        if self.woke_up.is_none() {
-            self.at = now;
-        }
-    }
-
-    /// The leader has answered the oldest question. The last one was asked after the process woke up.
+impl Lease {
+    /// The leader has answered the oldest question.
     pub(super) fn answered(&mut self) {
-        self.unanswered = self.unanswered.saturating_sub(1);
-        if self.unanswered == 0
-            && let Some(woke_up) = self.woke_up.take()
-        {
-            self.at = self.at.max(woke_up);
-        }
+        self.start = self.questions.pop_front().or(self.start);
     }
 }
 
 impl Learner {
-    /// Until when this learner may answer reads; the past if it has to hear from its leader first.
+    /// Until when this learner may answer reads. The instant is in the past if it has to hear from its leader first.
     pub fn serves_until(&self) -> Instant {
-        self.currency.at + self.options.lease()
+        self.lease.start.map_or(Instant(0), |start| start + self.options.lease())
     }
 
-    /// This process was suspended and has resumed.
-    pub fn woke_up(&mut self, now: Instant) {
-        self.currency.woke_up = Some(now);
-        self.ask_if_woken();
-    }
-
-    /// Asks the leader if this process has stood still and the leader can be asked.
-    pub(super) fn ask_if_woken(&mut self) {
-        if self.currency.woke_up.is_some() && self.phase == LearnerPhase::Following {
-            self.ask_leader();
+    /// Asks the leader whether this learner is up to date, if a question is due. [`Learner::tick`] does so, too. Call it
+    /// when clients should not wait for that: when the learner starts to serve, and after this process was suspended.
+    pub fn renew_lease(&mut self, now: Instant) {
+        if self.asks_at().is_some_and(|due| due <= now) {
+            self.lease.questions.push_back(now);
+            self.lease.next_question = now + Duration::from_millis((self.options.tick_ms / 2).max(1));
+            let data = revalidate_to_bytes(SessionId::NONE, 0);
+            self.send(QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
         }
     }
 
-    /// When to ask a leader that stays silent. Pings of one with our `tickTime` come earlier.
+    /// When the next question is due. It does not wait for earlier answers, so a slow link leaves no gap between leases.
     pub(super) fn asks_at(&self) -> Option<Instant> {
-        let silence = Duration::from_millis(self.options.tick_ms * 3 / 4);
-        (self.phase == LearnerPhase::Following && self.currency.unanswered == 0).then(|| self.currency.at + silence)
-    }
-
-    pub(super) fn ask_leader(&mut self) {
-        self.currency.unanswered += 1;
-        let data = revalidate_to_bytes(SessionId::NONE, 0);
-        self.send(QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
+        let may_ask = self.phase == LearnerPhase::Following && self.lease.questions.len() < QUESTIONS_MAX;
+        may_ask.then_some(self.lease.next_question)
     }
 }

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::lease::Currency;
+use self::lease::Lease;
 use super::{INSTALLING, Options, next_action};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::time::Instant;
@@ -215,7 +215,7 @@ pub struct Learner {
     pings: VecDeque<QuorumPacket>,
     /// Syncs of clients that the leader has not answered.
     syncs: usize,
-    currency: Currency,
+    lease: Lease,
     actions: VecDeque<LearnerAction>,
 }
 
@@ -263,7 +263,7 @@ impl Learner {
             waiting_bytes: 0,
             pings: VecDeque::new(),
             syncs: 0,
-            currency: Currency::new(now),
+            lease: Lease::default(),
             actions: VecDeque::new(),
         }
     }
@@ -275,7 +275,6 @@ impl Learner {
     pub fn packet(&mut self, now: Instant, packet: QuorumPacket) {
         assert!(self.phase != LearnerPhase::ReceivingSnapshot, "a packet was read within a snapshot");
         self.heard = now;
-        self.currency.heard(now);
         if self.phase == LearnerPhase::Dead {
             return;
         }
@@ -340,7 +339,7 @@ impl Learner {
             self.sign_given = now;
             self.give_sign(if self.phase == LearnerPhase::Installing { INSTALLING } else { self.appended });
         } else if self.phase == LearnerPhase::Following && now < self.heard + self.options.sync_timeout() {
-            self.ask_leader();
+            self.renew_lease(now);
         } else {
             self.abandon(format!("the leader, server {}, was silent too long ({:?})", self.leader.0, self.phase));
         }

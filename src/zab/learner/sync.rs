@@ -299,7 +299,6 @@ impl Learner {
         }
         self.acknowledge();
         self.act(LearnerAction::Serving { epoch: self.epoch });
-        self.ask_if_woken();
     }
 }
 

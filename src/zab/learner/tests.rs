@@ -543,7 +543,7 @@ fn a_silent_leader_is_left_after_init_limit_and_later_after_sync_limit() {
     assert!(is_abandoned(&actions(&mut learner), "silent too long"));
 
     let mut learner = following(false);
-    learner.tick(learner.timer().unwrap());
+    learner.tick(NOW + sync - Duration::from_millis(1));
     assert_eq!(actions(&mut learner), [question()]);
     assert_eq!(learner.timer(), Some(NOW + sync));
     learner.packet(NOW + sync, packet(PacketType::PING, zxid(5, 0)));
@@ -685,49 +685,54 @@ fn answer() -> QuorumPacket {
 }
 
 #[test]
-fn after_standing_still_a_learner_serves_only_behind_an_answer_of_its_leader() {
+fn the_lease_starts_when_the_answered_question_was_sent() {
     let (tick, lease) = (Duration::from_secs(2), Duration::from_secs(3));
-    let ping = || packet(PacketType::PING, START);
     let mut learner = following(true);
-    learner.packet(NOW + tick, ping());
-    assert_eq!(learner.serves_until(), NOW + tick + lease);
-    actions(&mut learner);
-    let woken = NOW + tick * 10;
-    learner.woke_up(woken);
-    // Not a SYNC: that waits for the leader's disk and for its quorum.
+    learner.packet(NOW, answer());
+    assert!(learner.serves_until() < NOW, "it has not asked yet");
+    learner.renew_lease(NOW);
+    learner.renew_lease(NOW);
     assert_eq!(actions(&mut learner), [question()]);
-    learner.packet(woken, ping());
-    learner.packet(woken, packet(PacketType::SYNC, Zxid::ZERO));
-    assert_eq!(learner.serves_until(), NOW + tick + lease, "they may have waited in the socket");
-    // It stands still again, and the first answer waits.
-    learner.woke_up(woken + tick);
+    // The process is suspended, and the answer waits in the socket.
+    let woken = NOW + tick * 10;
+    learner.renew_lease(woken);
+    learner.packet(woken, answer());
+    assert_eq!(learner.serves_until(), NOW + lease);
     learner.packet(woken + tick, answer());
-    assert_eq!(learner.serves_until(), NOW + tick + lease);
-    learner.packet(woken + tick * 2, answer());
-    assert_eq!(learner.serves_until(), woken + tick + lease);
-    learner.packet(woken + tick * 2, ping());
-    assert_eq!(learner.serves_until(), woken + tick * 2 + lease);
+    assert_eq!(learner.serves_until(), woken + lease);
 }
 
-/// Its `tickTime` is longer, and so are the times between its pings.
+/// Seed 125269 of the simulator: packets arrive all the time, but each has waited in a long backlog.
 #[test]
-fn a_leader_that_pings_rarely_is_asked_before_the_lease_ends() {
+fn a_lagging_learner_loses_its_lease() {
     let (step, lease) = (Duration::from_millis(100), Duration::from_secs(3));
     let mut learner = following(false);
-    let (mut now, mut questions) = (NOW, 0);
-    for number in 1..=1200 {
-        now = now + step;
-        if number % 40 == 0 {
-            learner.packet(now, packet(PacketType::PING, START));
+    learner.tick(NOW);
+    feed(&mut learner, [answer()]);
+    for number in 1..=1000 {
+        let (now, next) = (NOW + step * number, zxid(5, number));
+        for packet in [proposal(next), commit(next), packet(PacketType::PING, next)] {
+            learner.packet(now, packet);
         }
         learner.tick(now);
-        let asked = actions(&mut learner).iter().filter(|action| **action == question()).count();
-        (0..asked).for_each(|_| learner.packet(now, answer()));
-        questions += asked;
-        assert!(learner.serves_until() > now + lease / 2, "at {now:?}");
     }
-    assert_eq!(questions, 60, "two for each ping");
-    // One that does not answer is asked once.
-    (0..40).for_each(|number| learner.tick(now + step * number));
-    assert_eq!(actions(&mut learner), [question()]);
+    assert_eq!((learner.phase(), learner.serves_until()), (LearnerPhase::Following, NOW + lease));
+    let questions = actions(&mut learner).iter().filter(|action| **action == question()).count();
+    assert_eq!(questions, crate::zab::QUESTIONS_MAX);
+}
+
+/// The leader does not even ping, as if its `tickTime` were much longer.
+#[test]
+fn the_lease_has_no_gaps_if_answers_take_a_tick() {
+    let (step, tick) = (Duration::from_millis(100), Duration::from_secs(2));
+    let mut learner = following(false);
+    let mut answers = VecDeque::new();
+    for now in (0..1200).map(|number| NOW + step * number) {
+        assert!(now <= NOW + tick || now <= learner.serves_until(), "at {now:?}");
+        if answers.pop_front_if(|due| *due <= now).is_some() {
+            learner.packet(now, answer());
+        }
+        learner.tick(now);
+        answers.extend(actions(&mut learner).iter().filter(|action| **action == question()).map(|_| now + tick));
+    }
 }

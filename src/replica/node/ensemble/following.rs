@@ -623,6 +623,7 @@ impl Replica {
         ensemble.election.established(now.instant, epoch);
         let Role::Following(following) = &mut ensemble.role else { unreachable!("it is a learner") };
         following.is_serving = true;
+        following.zab.renew_lease(now.instant);
         following.proves_at = ensemble.epochs.in_doubt.then(|| following.zab.appended());
         if following.proves_at.is_none() {
             following.zab.history_is_proven();

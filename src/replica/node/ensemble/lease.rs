@@ -29,7 +29,7 @@ impl Replica {
         if passed.as_millis() > u128::from(options.tick_ms / 2) {
             match role {
                 Role::Leading(leading) => leading.zab.woke_up(now.instant),
-                Role::Following(following) => following.zab.woke_up(now.instant),
+                Role::Following(following) => following.zab.renew_lease(now.instant),
                 Role::Settling | Role::Looking => {}
             }
         }
