@@ -206,7 +206,7 @@ where
             let _guard = options.alarm.as_ref().map(Alarm::guard);
             // Where it is forbidden all is as right, and slower.
             if let Err(error) = barrier::spare_others() {
-                tracing::debug!(%error, "each sleep of {executor_name} interrupts the other cores: system calls may not be filtered");
+                tracing::debug!(%error, "cannot install a seccomp filter, so each sleep of {executor_name} interrupts the other cores");
             }
             let executor = match build(&executor_name, core, &options) {
                 Ok(executor) => executor,

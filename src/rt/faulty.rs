@@ -39,7 +39,7 @@ impl FromStr for Fault {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no fault: write:N, sync:N, full:N, panic:N or hang:N");
+        let wrong = || format!("invalid fault {text:?}, expected write:N, sync:N, full:N, panic:N or hang:N");
         let (kind, from) = text.split_once(':').ok_or_else(wrong)?;
         let kind = match kind {
             "write" => FaultKind::Write,
@@ -98,7 +98,7 @@ impl<D: Disk> FaultyDisk<D> {
         let file = self.name(file);
         match self.fault.kind {
             FaultKind::Full => DiskError::Full { file },
-            FaultKind::Hang => panic!("what hangs does not fail"),
+            FaultKind::Hang => panic!("a hang fault returns no error"),
             FaultKind::Panic => panic!("{operation} of {file} at offset {offset}: a panic injected by a test"),
             FaultKind::Write | FaultKind::Sync => DiskError::Failed {
                 operation,
@@ -177,7 +177,7 @@ impl<D: Disk> Disk for FaultyDisk<D> {
                 let result = Err(self.fail(file, "sync", 0));
                 Completion { token, block: None, result, took: Took::default() }
             }
-            Operation::Read { .. } | Operation::Free { .. } => panic!("it is never hit"),
+            Operation::Read { .. } | Operation::Free { .. } => panic!("faults never hit this operation"),
         };
         self.failed.push(failed);
         Ok(())

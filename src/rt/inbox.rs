@@ -26,7 +26,7 @@ use crate::rt::executor::{Local, ring_for_room};
 
 /// All senders are gone, or one has closed the inbox, and the queue is empty.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("nothing more comes into the inbox")]
+#[error("the inbox is closed")]
 pub struct Closed;
 
 /// Why a message was not taken.
@@ -47,7 +47,7 @@ const CLOSED_LOOK: Duration = Duration::from_millis(50);
 
 /// A new inbox with room for `capacity` messages.
 pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
-    assert!(capacity > 0, "an inbox without room");
+    assert!(capacity > 0, "inbox capacity must not be 0");
     let (sender, receiver) = flume::bounded(capacity);
     let shared = Arc::new(Shared {
         waiting: AtomicBool::new(false),
@@ -93,7 +93,7 @@ impl Shared {
                     _ => bell.wake(*slot),
                 },
                 Some(Owner::Thread(thread)) => thread.unpark(),
-                None => panic!("an inbox is waited on by nobody"),
+                None => panic!("an awaited inbox has no owner"),
             }
         }
     }
@@ -362,7 +362,7 @@ impl<T: Send> Receiver<T> {
     }
 
     fn take(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
-        assert!(max > 0, "a receiver that takes nothing");
+        assert!(max > 0, "`max` must not be 0");
         let before = out.len();
         while out.len() - before < max {
             let is_over = match self.queue().try_recv() {

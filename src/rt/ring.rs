@@ -153,7 +153,7 @@ impl Ring {
         if let Some(other) = options.snapshot_folder.as_deref().filter(|other| *other != folder) {
             fs::create_dir_all(other).map_err(|source| OpenError::Folder {
                 folder: other.to_owned(),
-                action: "making it",
+                action: "creating it",
                 source,
             })?;
             // Two names of one folder are one folder.
@@ -164,7 +164,7 @@ impl Ring {
         let ring = IoUring::new(ENTRIES).map_err(UringError::from_setup)?;
         let bell = Bell::for_ring().map_err(|source| OpenError::Folder {
             folder: folder.to_owned(),
-            action: "making an eventfd",
+            action: "creating an eventfd",
             source,
         })?;
         let mut this = Self {

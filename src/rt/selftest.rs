@@ -26,7 +26,7 @@ pub enum UringError {
     },
     /// Too little memory may be locked, or too few files opened.
     #[error(
-        "a ring could not be made: {source}. Raise the limits of this user: locked memory (ulimit -l), files (ulimit -n)"
+        "cannot create an io_uring: {source}. Raise this user's limits: locked memory (ulimit -l), open files (ulimit -n)"
     )]
     Limits {
         /// The system's words.

@@ -137,7 +137,7 @@ impl Doorman {
                     Ok(()) => *wanted = None,
                     Err(error) if is_reported => tracing::debug!(%place, error, "the new port is still not open"),
                     Err(error) => {
-                        tracing::error!(%place, error, "the new port for clients cannot be opened: tried again; they find this server where they did before");
+                        tracing::error!(%place, error, "cannot open the new client port, keeping the old one and retrying");
                         is_reported = true;
                     }
                 }
@@ -149,7 +149,7 @@ impl Doorman {
     /// a wrong address in a reconfiguration must not cut off this server's clients.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
-            tracing::warn!(%place, "the configuration names a port that this server's zoo.cfg does not set up: not opened");
+            tracing::warn!(%place, "the configuration names a client port that this server's zoo.cfg does not enable, not opening it");
             return Ok(());
         };
         let Some(before) = self.open[index].listener.upgrade() else { return Ok(()) };
@@ -157,7 +157,7 @@ impl Doorman {
         if addresses.iter().any(|address| is_same(*address, before.local_addr())) {
             return Ok(());
         }
-        let mut last = "it has no address".to_owned();
+        let mut last = "the host has no address".to_owned();
         for address in addresses {
             let opened = if place.port == before.local_addr().port() {
                 before.bind_beside(address, self.backlog)
@@ -168,7 +168,7 @@ impl Doorman {
                 Ok(listener) => {
                     let OpenDoor { door, close, .. } = self.open.swap_remove(index);
                     close.set();
-                    tracing::info!(from = %before.local_addr(), to = %listener.local_addr(), "clients find this server at another port");
+                    tracing::info!(from = %before.local_addr(), to = %listener.local_addr(), "client port changed");
                     if !is_secure {
                         self.shared.client_port.store(listener.local_addr().port(), Ordering::Relaxed);
                     }
@@ -240,7 +240,7 @@ async fn run(
         let accepted = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "could not accept a client connection");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -250,7 +250,7 @@ async fn run(
         }
         let address = accepted.peer.ip();
         if limits.total > 0 && shared.connections() >= u64::from(limits.total) {
-            tracing::warn!(%address, max = limits.total, "too many connections (maxCnxns): closed");
+            tracing::warn!(%address, max = limits.total, "too many connections (maxCnxns), closing connection");
             shared.rejected.fetch_add(1, Ordering::Relaxed);
             continue;
         }
@@ -260,15 +260,14 @@ async fn run(
                 files_told = Some(now);
                 tracing::warn!(
                     %address, limit = limits.files,
-                    "too many open files for another client: closed, as more will be while that lasts; raise the limit (ulimit -n, \
-                     or LimitNOFILE of systemd)"
+                    "too many open files, rejecting new clients; raise the limit (ulimit -n, or LimitNOFILE of systemd)"
                 );
             }
             shared.rejected.fetch_add(1, Ordering::Relaxed);
             continue;
         }
         if !shared.per_address.enter(address, door, limits.per_address) {
-            tracing::warn!(%address, max = limits.per_address, "too many connections from one address (maxClientCnxns): closed");
+            tracing::warn!(%address, max = limits.per_address, "too many connections from one address (maxClientCnxns), closing connection");
             shared.rejected.fetch_add(1, Ordering::Relaxed);
             continue;
         }

@@ -111,19 +111,19 @@ pub enum CallError {
     #[error("{0}")]
     Refused(ErrorCode),
     /// The server has ended by itself; it can be started again.
-    #[error("the server has ended by itself: {0}")]
+    #[error("the server stopped unexpectedly: {0}")]
     Ended(#[from] ServerFailed),
     /// The connection to the server failed.
-    #[error("connection to the server: {0}")]
+    #[error("connection to the server failed: {0}")]
     Connection(#[from] io::Error),
     /// No server of the ensemble leads.
-    #[error("no server of the ensemble leads")]
+    #[error("the ensemble has no leader")]
     NoLeader,
     /// A server could not be started again.
     #[error(transparent)]
     Start(Box<StartError>),
     /// The server's answer could not be understood.
-    #[error("answer of the server: {0}")]
+    #[error("invalid response from the server: {0}")]
     Answer(#[from] DecodeError),
 }
 

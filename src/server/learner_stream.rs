@@ -135,7 +135,7 @@ fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
         Ok(()) => drop(pieces.send_blocking(Piece::End)),
         Err(Ended::Unwanted) => {}
         Err(Ended::Failed(error)) => {
-            tracing::warn!(%error, "could not read what was kept for a learner, closing its connection; it will reconnect");
+            tracing::warn!(%error, "could not read the buffered snapshot for a learner, closing its connection; it will reconnect");
         }
     }
 }

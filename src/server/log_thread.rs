@@ -247,7 +247,7 @@ fn report(core: &mut LogCore, to_replica: &Sender<ToReplicaInbox>, slow: &mut Sl
                 LogMessage::SnapshotDone { zxid: done.zxid, len: Some(done.len) }
             }
             Report::SnapshotFailed { zxid, error } => {
-                tracing::error!(%zxid, %error, "snapshot given up; the log goes on");
+                tracing::error!(%zxid, %error, "snapshot failed; the log is not affected");
                 LogMessage::SnapshotDone { zxid, len: None }
             }
             Report::Purged { files } => {
@@ -255,25 +255,25 @@ fn report(core: &mut LogCore, to_replica: &Sender<ToReplicaInbox>, slow: &mut Sl
                 continue;
             }
             Report::Truncated { through } => {
-                tracing::warn!(%through, "the log was cut, as the leader asked");
+                tracing::warn!(%through, "truncated the log at the leader's request");
                 return Told::Cut;
             }
             Report::TruncateImpossible { to, error } => {
-                tracing::warn!(%to, %error, "the log cannot be cut there; a snapshot from the leader is needed");
+                tracing::warn!(%to, %error, "cannot truncate the log to this zxid; a snapshot from the leader is needed");
                 LogMessage::TruncateImpossible
             }
             Report::Kept { .. } => LogMessage::Kept,
             Report::EpochsSaved => LogMessage::EpochsSaved,
             Report::EpochsFailed { error } => {
-                tracing::error!(%error, "no room to save the epoch");
+                tracing::error!(%error, "no disk space to save the epoch");
                 LogMessage::EpochsFailed
             }
             Report::Installed { zxid } => {
-                tracing::info!(%zxid, "a snapshot from the leader has taken the place of everything");
+                tracing::info!(%zxid, "installed snapshot from leader");
                 LogMessage::Installed(zxid)
             }
             Report::InstallFailed { zxid, error } => {
-                tracing::error!(%zxid, %error, "no room for the leader's snapshot");
+                tracing::error!(%zxid, %error, "no disk space for the leader's snapshot");
                 LogMessage::InstallFailed(zxid)
             }
             Report::Failed(error) => return Told::Ended(failed(error)),
@@ -293,12 +293,12 @@ fn reload(
     to_replica: &Sender<ToReplicaInbox>,
 ) -> Result<LogCore, StorageError> {
     let (core, recovered) = recovery::reload(core, disk, how, &mut |_| {})?;
-    tracing::info!(zxid = %recovered.tree.view().zxid(), "recovered behind the cut");
+    tracing::info!(zxid = %recovered.tree.view().zxid(), "recovered after log truncation");
     let _ = to_replica.send_blocking(ToReplicaInbox::Log(LogMessage::Reloaded(Box::new(recovered))));
     Ok(core)
 }
 
 fn failed(error: StorageError) -> Ended {
-    tracing::error!(%error, "the disk failed: the server ends, and recovers at its next start what was acknowledged");
+    tracing::error!(%error, "disk failure, shutting down; acknowledged writes are recovered on restart");
     Ended::Failed(error)
 }

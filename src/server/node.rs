@@ -97,10 +97,10 @@ pub struct Server {
 #[derive(Debug, Error)]
 pub enum ServerFailed {
     /// The disk failed; the message has been logged, and the next start recovers what was acknowledged.
-    #[error("the disk failed: {0}")]
+    #[error("disk failure: {0}")]
     Disk(StorageError),
     /// A part of the server panicked, which is a mistake of ours.
-    #[error("the thread {0} ended with a panic: please report it")]
+    #[error("the thread {0} panicked, please report this bug")]
     Panicked(String),
 }
 
@@ -120,7 +120,7 @@ fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 
         Ok(Some(address))
     };
     let addresses = [open(options.listen, plain)?, open(options.secure_listen, Door::Secure)?];
-    assert!(options.secure_listen.is_none() || options.shard.tls.is_some(), "a port for TLS without TLS");
+    assert!(options.secure_listen.is_none() || options.shard.tls.is_some(), "a TLS port needs TLS options");
     Ok((doors, addresses))
 }
 
@@ -381,7 +381,7 @@ impl Server {
     pub fn stop(self) {
         self.stopper()();
         if let Err(error) = self.wait() {
-            tracing::error!(%error, "the server did not end in order");
+            tracing::error!(%error, "the server did not shut down cleanly");
         }
     }
 
@@ -390,7 +390,7 @@ impl Server {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         let _ = self.to_replica.send_blocking(ToReplicaInbox::Crash);
         if let Err(error) = self.wait() {
-            tracing::error!(%error, "the server did not end in order");
+            tracing::error!(%error, "the server did not shut down cleanly");
         }
     }
 }

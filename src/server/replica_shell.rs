@@ -342,7 +342,7 @@ impl Hands {
     /// Says something to another server.
     fn speak(&mut self, replica: &Replica, action: Action) {
         let Some(peers) = &self.peers else {
-            panic!("a server that stands alone was told to speak to an ensemble");
+            panic!("peer action on a standalone server");
         };
         match action {
             Action::Notify { to, bytes } => peers.notify(to, bytes),
@@ -379,7 +379,7 @@ impl Hands {
             | Action::Configure { .. }
             | Action::SaveEpochs(_)
             | Action::Truncate(_)
-            | Action::Install { .. } => panic!("this is not said to another server"),
+            | Action::Install { .. } => panic!("not a peer action"),
         }
     }
 
@@ -405,7 +405,9 @@ impl Hands {
             LogMessage::TruncateImpossible => Event::TruncateImpossible,
             LogMessage::Installed(zxid) => Event::Installed(zxid),
             LogMessage::InstallFailed(zxid) => Event::InstallFailed(zxid),
-            LogMessage::Failed | LogMessage::SlowDisk | LogMessage::Kept => panic!("the shell itself hears this"),
+            LogMessage::Failed | LogMessage::SlowDisk | LogMessage::Kept => {
+                panic!("the shell handles this message itself")
+            }
         }
     }
 }

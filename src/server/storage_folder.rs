@@ -54,7 +54,7 @@ pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
     if !is_direct {
         tracing::warn!(
             folder = %options.log_folder.display(),
-            "the file system refuses O_DIRECT: files go through the page cache, as durable but slower"
+            "the file system refuses O_DIRECT, using the page cache; writes are equally durable but slower"
         );
     }
     let doorbell = ring.doorbell();
@@ -89,12 +89,13 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
     for damage in &recovered.passed_over {
         tracing::error!(
             %damage,
-            "a snapshot is damaged: an older one and the log held all of it; it is kept as *.damaged until enough good ones are there"
+            "a snapshot is damaged, recovered all data from an older one and the log; it is kept as *.damaged \
+             until there are enough valid snapshots"
         );
     }
     if let Some(cut) = &recovered.tail.cut {
         let (file, offset, bytes) = (&cut.file, cut.offset, cut.len);
-        tracing::warn!(file, offset, bytes, "the log's last write was torn before it was acknowledged: cut");
+        tracing::warn!(file, offset, bytes, "truncated a torn write at the end of the log; it was never acknowledged");
     }
     if let Some(log_end) = recovered.tail.behind_snapshot {
         let snapshot = recovered.tail.end.zxid;
@@ -105,10 +106,10 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         );
     }
     for note in &recovered.tail.notes {
-        tracing::info!(note, "the log");
+        tracing::info!(note, "note from log recovery");
     }
     if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
-        tracing::error!(mismatches, %first, "the tree's digest is not the one in the log");
+        tracing::error!(mismatches, %first, "tree digest differs from the digest in the log");
     }
     tracing::info!(
         zxid = %recovered.tree.view().zxid(),

@@ -68,16 +68,16 @@ pub enum TlsError {
     #[error("certificate {0} of the trust store cannot be used: {1}")]
     Trusted(usize, String),
     /// Nobody could be let in.
-    #[error("clients are asked for a certificate, and none is trusted")]
+    #[error("client authentication is enabled, but no certificate is trusted")]
     NobodyTrusted,
     /// A client that would trust no server.
     #[error("the trust store has no certificates")]
     NoServerTrusted,
     /// No version is left.
-    #[error("none of the protocol versions is spoken here")]
+    #[error("none of the protocol versions is supported")]
     NoProtocol,
     /// No cipher suite is left.
-    #[error("none of the cipher suites is known here")]
+    #[error("none of the cipher suites is supported")]
     NoCipherSuite,
 }
 

@@ -60,11 +60,11 @@ impl<'a> Certificate<'a> {
             Some(version) => version.items().small()?.saturating_add(1),
         };
         if !(1..=3).contains(&version) {
-            return Err(DerError("a certificate of an unknown version"));
+            return Err(DerError("unknown certificate version"));
         }
         fields.expect(tag::INTEGER)?;
         if fields.expect(tag::SEQUENCE)?.body != signature_algorithm.body {
-            return Err(DerError("a certificate that names two algorithms for its signature"));
+            return Err(DerError("conflicting signature algorithms in the certificate"));
         }
         let issuer = fields.expect(tag::SEQUENCE)?;
         let mut validity = fields.sequence()?;
@@ -147,7 +147,7 @@ fn basic_constraints(mut extensions: Der<'_>) -> Result<Option<bool>, DerError> 
 
 /// An instant in seconds since 1970 (RFC 5280, 4.1.2.5).
 fn seconds(item: Item<'_>) -> Result<i64, DerError> {
-    const WRONG: DerError = DerError("a date of another form");
+    const WRONG: DerError = DerError("invalid date");
     let digits = item.body.strip_suffix(b"Z").ok_or(WRONG)?;
     if !digits.iter().all(u8::is_ascii_digit) {
         return Err(WRONG);

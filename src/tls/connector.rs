@@ -84,7 +84,7 @@ impl Connector {
             Ok(name) => Ok(name),
             // An address is not sent to the server.
             Err(_) if self.names == HostNames::Ignored => Ok(ServerName::from(std::net::IpAddr::from([0; 4]))),
-            Err(_) => Err(format!("no certificate can have the name {host}")),
+            Err(_) => Err(format!("{host} is not a valid host name for a certificate")),
         }
     }
 }

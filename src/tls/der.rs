@@ -73,22 +73,22 @@ impl<'a> Der<'a> {
 
     /// The next item, of any kind.
     pub fn any(&mut self) -> Result<Item<'a>, DerError> {
-        let (&tag, rest) = self.0.split_first().ok_or(DerError("it ends too early"))?;
+        let (&tag, rest) = self.0.split_first().ok_or(DerError("unexpected end of data"))?;
         if tag & 0x1f == 0x1f {
-            return Err(DerError("a tag of several bytes"));
+            return Err(DerError("multi-byte tag"));
         }
-        let (&first, rest) = rest.split_first().ok_or(DerError("it ends too early"))?;
+        let (&first, rest) = rest.split_first().ok_or(DerError("unexpected end of data"))?;
         let (len, head) = match first {
             0..=0x7f => (usize::from(first), 2),
             0x80 => return Err(DerError("an indefinite length (BER)")),
             0x81..=0x84 => {
                 let count = usize::from(first & 0x7f);
-                let digits = rest.get(..count).ok_or(DerError("it ends too early"))?;
+                let digits = rest.get(..count).ok_or(DerError("unexpected end of data"))?;
                 (digits.iter().fold(0, |len: usize, digit| len << 8 | usize::from(*digit)), 2 + count)
             }
             _ => return Err(DerError("a length beyond 4 GiB")),
         };
-        let end = head.checked_add(len).filter(|end| *end <= self.0.len()).ok_or(DerError("it ends too early"))?;
+        let end = head.checked_add(len).filter(|end| *end <= self.0.len()).ok_or(DerError("unexpected end of data"))?;
         let item = Item { tag, body: &self.0[head..end], whole: &self.0[..end] };
         self.0 = &self.0[end..];
         Ok(item)
@@ -97,7 +97,7 @@ impl<'a> Der<'a> {
     /// The next item, which has to be of this kind.
     pub fn expect(&mut self, tag: u8) -> Result<Item<'a>, DerError> {
         let item = self.any()?;
-        if item.tag == tag { Ok(item) } else { Err(DerError("another kind of item than expected")) }
+        if item.tag == tag { Ok(item) } else { Err(DerError("unexpected tag")) }
     }
 
     /// The next item if it is of this kind.
@@ -116,10 +116,10 @@ impl<'a> Der<'a> {
         let digits = match body {
             [0, rest @ ..] => rest,
             [first, ..] if *first < 0x80 => body,
-            _ => return Err(DerError("a number below zero")),
+            _ => return Err(DerError("negative integer")),
         };
         if digits.len() > 4 {
-            return Err(DerError("a number that is too large"));
+            return Err(DerError("integer too large"));
         }
         Ok(digits.iter().fold(0, |number, digit| number << 8 | u32::from(*digit)))
     }
@@ -128,13 +128,13 @@ impl<'a> Der<'a> {
     pub fn bits(&mut self) -> Result<&'a [u8], DerError> {
         match self.expect(tag::BIT_STRING)?.body {
             [0, bytes @ ..] => Ok(bytes),
-            _ => Err(DerError("a string of bits that ends within a byte")),
+            _ => Err(DerError("bit string is not byte-aligned")),
         }
     }
 
     /// Nothing may be left.
     pub const fn end(&self) -> Result<(), DerError> {
-        if self.is_empty() { Ok(()) } else { Err(DerError("something behind the end")) }
+        if self.is_empty() { Ok(()) } else { Err(DerError("trailing data")) }
     }
 }
 

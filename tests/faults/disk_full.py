@@ -230,7 +230,7 @@ def disk_full_at_snapshot():
         def given_up():
             for _ in range(20):
                 assert promises.write(writer, 100) == 0, "the log has room of its own"
-            return "snapshot given up" in server.log()
+            return "snapshot failed" in server.log()
 
         wait_for("a snapshot is given up", given_up)
         folder = os.path.join(disk, "data", "zoo-1")

@@ -213,7 +213,7 @@ fn tls_that_cannot_be_kept() {
     assert!(error(&[port, ("ssl.keyStore.location", &no_key), trust]).contains("it holds no private key"));
     let empty = tempfile::Builder::new().suffix(".pem").tempfile().unwrap();
     let nobody = empty.path().display().to_string();
-    assert!(error(&[port, keys, ("ssl.trustStore.location", &nobody)]).contains("none is trusted"));
+    assert!(error(&[port, keys, ("ssl.trustStore.location", &nobody)]).contains("no certificate is trusted"));
     assert!(config(&[port, keys, ("ssl.clientAuth", "NONE")]).is_ok());
     assert!(config(&[port, keys, trust, ("ssl.protocol", "TLSv1.2"), ("ssl.clientAuth", "want")]).is_ok());
     let partly = config(&[port, keys, trust, ("ssl.enabledProtocols", "TLSv1.1, TLSv1.3")]).unwrap();

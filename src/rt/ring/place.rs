@@ -82,8 +82,8 @@ pub enum OpenError {
         source: io::Error,
     },
     /// Files of the log beside the snapshots, or the other way round.
-    #[error("{files} in {folder} belong into {target}: the log is kept in dataLogDir, snapshots and what this server has promised \
-             in dataDir; move these files there, or name the folders as they were", files = files.join(", "),
+    #[error("{files} in {folder} must be in {target}: the log belongs in dataLogDir, snapshots and epochs in \
+             dataDir; move these files, or restore the previous folder settings", files = files.join(", "),
              folder = folder.display(), target = target.display())]
     Misplaced {
         /// All of them.
@@ -121,17 +121,17 @@ impl Place {
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
-        fs::create_dir_all(folder).map_err(failed("making it"))?;
+        fs::create_dir_all(folder).map_err(failed("creating it"))?;
         // Its own name has to survive, too; a parent that may not be read, is read-only or knows no syncs has nothing to do for it.
         let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
         match File::open(parent).map(|parent| parent.sync_all()) {
             Ok(Err(error)) if !matches!(error.kind(), InvalidInput | ReadOnlyFilesystem | Unsupported) => {
-                return Err(failed("making its name durable")(error));
+                return Err(failed("syncing its parent folder")(error));
             }
             _ => {}
         }
         let directory = File::open(folder).map_err(failed("opening it"))?;
-        let device = directory.metadata().map_err(failed("looking at it"))?.dev();
+        let device = directory.metadata().map_err(failed("reading its metadata"))?.dev();
         let lock = lock_folder(folder)?;
         Ok(Self {
             folder: folder.to_owned(),
@@ -144,7 +144,10 @@ impl Place {
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        assert!(!name.is_empty() && !name.contains('/') && name != "..", "{name:?} is no name within the data folder");
+        assert!(
+            !name.is_empty() && !name.contains('/') && name != "..",
+            "invalid file name {name:?} in the data folder"
+        );
         self.folder.join(name)
     }
 

@@ -154,7 +154,7 @@ fn a_folder_that_becomes_the_logs_alone_must_not_keep_what_was_promised() {
         }
         let options = Options { snapshot_folder: Some(data.path().to_owned()), ..Options::default() };
         let error = Ring::open(log.path(), &options).err().expect("refused").to_string();
-        let expected = format!("{name} in {} belong into {}", log.path().display(), data.path().display());
+        let expected = format!("{name} in {} must be in {}", log.path().display(), data.path().display());
         assert!(error.starts_with(&expected), "{error}");
         fs::rename(log.path().join(name), data.path().join(name)).expect("moved as told");
         assert_eq!(Ring::open(log.path(), &options).expect("opens").list().expect("listed").len(), 3);

@@ -18,7 +18,7 @@ pub(super) async fn connect(resolver: &Resolver, host: &HostPort, limit: Duratio
     let begun = clock::now();
     let addresses = match timeout(limit, resolver.resolve(&host.host, host.port)).await {
         Some(addresses) => addresses?,
-        None => return Err(io::Error::new(io::ErrorKind::TimedOut, "its name could not be looked up in time")),
+        None => return Err(io::Error::new(io::ErrorKind::TimedOut, "host name lookup timed out")),
     };
     let mut last = io::Error::from(io::ErrorKind::TimedOut);
     let count = addresses.len() as u32;

@@ -89,7 +89,7 @@ impl Leader {
         let dial = self.dial.borrow();
         let Some((_, outbox)) = self.connection(&dial, id) else { return };
         if outbox.push(bytes).is_err() {
-            tracing::warn!("the leader takes too little of what it is sent: cut off");
+            tracing::warn!("send queue to the leader is full, closing connection");
             drop(dial);
             self.lost(id);
         }

@@ -103,7 +103,7 @@ impl Links {
                 Ok(listener) => break listener,
                 Err(error) if is_told => tracing::debug!(%error, "the quorum port is still not open"),
                 Err(error) => {
-                    tracing::error!(%error, "the quorum port cannot be opened: no server can follow this one");
+                    tracing::error!(%error, "cannot open the quorum port, retrying; followers cannot connect");
                     is_told = true;
                 }
             }
@@ -180,7 +180,7 @@ impl Links {
         let Some(link) = links.get(&id) else { return };
         if link.outbox.push(bytes).is_err() {
             let (peer, max) = (link.stream.peer(), self.options.link_bytes_max);
-            tracing::warn!(link = id.0, %peer, max, "a learner takes too little of what it is sent: cut off");
+            tracing::warn!(link = id.0, %peer, max, "send queue of a learner is full, closing connection");
             drop(links);
             self.lost(id);
             return;

@@ -210,7 +210,7 @@ impl Outbox {
                 }
                 Some(Item::Call(call)) => call(),
                 Some(Item::End) => break,
-                Some(Item::Bytes(_)) => panic!("bytes at the head of the queue are taken before"),
+                Some(Item::Bytes(_)) => panic!("`next_bytes` left bytes at the head of the queue"),
             }
         }
         self.give_up();

@@ -192,7 +192,7 @@ impl Votes {
             }
             match found {
                 Ok((kept, listeners)) => {
-                    tracing::info!(?binds, "the election port is open at its new place");
+                    tracing::info!(?binds, "election port changed");
                     self.ports.borrow_mut().retain(|port| {
                         let is_kept = kept.contains(&port.address);
                         if !is_kept {
@@ -204,7 +204,7 @@ impl Votes {
                 }
                 Err(error) if is_told => tracing::debug!(%error, "the new election port is still not open"),
                 Err(error) => {
-                    tracing::error!(%error, "the new election port cannot be opened: tried again");
+                    tracing::error!(%error, "cannot open the new election port, retrying");
                     is_told = true;
                 }
             }
@@ -319,9 +319,9 @@ impl Votes {
         let mut peers = self.peers.borrow_mut();
         let is_told = peers.get_mut(&to).is_some_and(|peer| std::mem::replace(&mut peer.is_unreachable_told, true));
         if is_told {
-            tracing::debug!(server = to.0, %error, "still cannot be reached at its election port");
+            tracing::debug!(server = to.0, %error, "election port of peer is still unreachable");
         } else {
-            tracing::info!(server = to.0, %error, "cannot be reached at its election port; tried again while there is something to tell");
+            tracing::info!(server = to.0, %error, "election port of peer is unreachable, retrying while a vote is pending");
         }
     }
 
@@ -337,7 +337,7 @@ impl Votes {
                 }
             }
         }
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "it has no address");
+        let mut last = io::Error::new(io::ErrorKind::NotFound, "the server has no address");
         for address in addresses {
             match address::connect(&self.resolver, &address, self.options.connect_timeout).await {
                 Ok(stream) => match self.introduce(to, stream).await {
@@ -394,9 +394,11 @@ impl Votes {
             let hello = timeout(votes.options.handshake_timeout, read_hello(&stream, &mut bytes)).await;
             votes.handshakes.borrow_mut().retain(|(other, _)| *other != number);
             match hello {
-                None => tracing::debug!(peer = %stream.peer(), "no handshake came at the election port: closed"),
+                None => {
+                    tracing::debug!(peer = %stream.peer(), "handshake on the election port timed out, closing connection")
+                }
                 Some(Err(error)) => {
-                    tracing::warn!(peer = %stream.peer(), %error, "not a handshake of the election port: closed");
+                    tracing::warn!(peer = %stream.peer(), %error, "invalid handshake on the election port, closing connection");
                 }
                 Some(Ok(hello)) => match Rc::try_unwrap(stream) {
                     Ok(stream) => votes.introduced(hello, stream, bytes),
@@ -412,12 +414,12 @@ impl Votes {
         if from == my_id {
             tracing::warn!(
                 peer = %stream.peer(), id = from.0,
-                "a server with this server's own number has connected: two servers have the same myid"
+                "a peer connected with this server's id: two servers have the same myid"
             );
             return;
         }
         if !self.make_place(from) {
-            tracing::debug!(peer = %stream.peer(), id = from.0, "no server can have this number: closed");
+            tracing::debug!(peer = %stream.peer(), id = from.0, "invalid server id, closing connection");
             return;
         }
         if from > my_id {
@@ -471,7 +473,7 @@ impl Votes {
     /// The connection with a server stands; an older one ends.
     fn connected(self: &Rc<Self>, id: ServerId, stream: Stream, rest: Vec<u8>) {
         stream.watch_peer(self.options.connect_timeout.max(Duration::from_secs(2)));
-        tracing::debug!(server = id.0, peer = %stream.peer(), "votes are exchanged");
+        tracing::debug!(server = id.0, peer = %stream.peer(), "election connection established");
         let connection = Rc::new(Connection { stream, to_send: Signal::default() });
         {
             let mut peers = self.peers.borrow_mut();
@@ -540,7 +542,7 @@ impl Votes {
             let burst = match self.hand_over(id, &mut bytes).await {
                 Ok(burst) => burst,
                 Err(error) => {
-                    tracing::warn!(server = id.0, peer = %connection.stream.peer(), %error, "rubbish at the election port: closed");
+                    tracing::warn!(server = id.0, peer = %connection.stream.peer(), %error, "malformed message on the election port, closing connection");
                     self.ended(id, &connection, None);
                     return;
                 }
@@ -585,7 +587,7 @@ impl Votes {
         if !self.is_current(id, connection) {
             return;
         }
-        tracing::debug!(server = id.0, peer = %connection.stream.peer(), ?error, "the connection for votes has ended");
+        tracing::debug!(server = id.0, peer = %connection.stream.peer(), ?error, "election connection closed");
         let mut peers = self.peers.borrow_mut();
         if !self.is_member(id) {
             peers.remove(&id);

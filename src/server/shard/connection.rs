@@ -383,7 +383,7 @@ impl Connection {
     /// If it is a read that may take long: [`Connection::waits_with_long_read`].
     pub(super) fn enqueue(&mut self, request: Queued) {
         let is_long = matches!(request, Queued::Read { op, .. } if read::is_long(op));
-        assert!(!is_long, "a read that may take long waits with those that are answered together");
+        assert!(!is_long, "a long read must not be queued");
         self.queue_bytes += request.len();
         self.load.queued.update(|bytes| bytes + request.len());
         self.waiting_reads += usize::from(request.is_read());

@@ -19,15 +19,15 @@ impl State {
         let serves = self.serves(options);
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         let Ok(request) = ConnectRequest::decode(&mut Reader::new(frame)) else {
-            tracing::debug!(peer = %connection.peer, "not a handshake: closed");
+            tracing::debug!(peer = %connection.peer, "invalid connect request, closing connection");
             return Flow::Close;
         };
         if !serves {
-            tracing::debug!(peer = %connection.peer, standing = ?self.standing, "nobody is served: closed");
+            tracing::debug!(peer = %connection.peer, standing = ?self.standing, "not serving clients, closing connection");
             return Flow::Close;
         }
         if self.standing == Standing::ReadOnly && request.read_only != Some(true) {
-            tracing::debug!(peer = %connection.peer, "no leader, and the client is not content with reading: closed");
+            tracing::debug!(peer = %connection.peer, "client does not accept read-only mode, closing connection");
             return Flow::Close;
         }
         connection.stage = Stage::Connecting;

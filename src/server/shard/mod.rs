@@ -560,7 +560,7 @@ impl State {
             };
             tracing::warn!(
                 peer = %connection.peer, bytes, max = options.held_bytes_max,
-                "clients do not take what they are told, and this one the most of it: closed"
+                "too many unsent responses, closing the connection with the largest backlog"
             );
             connection.give_up();
         }
@@ -608,7 +608,7 @@ impl State {
     /// The server's part in the ensemble has changed. Apache closes all of its clients then, and so do we: those whose requests
     /// were under way must not believe that they failed, nor that they did not.
     fn stand(&mut self, standing: Standing, version: Version) {
-        tracing::debug!(?standing, zxid = %version.zxid(), "the shard's standing");
+        tracing::debug!(?standing, zxid = %version.zxid(), "shard received the server's new role");
         self.standing = standing;
         (self.lease, self.is_silent) = (Self::first_lease(standing), false);
         self.since = clock::now();
@@ -651,7 +651,7 @@ impl State {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));
             if connection.stage != Stage::Connecting && now.since(connection.heard) > session_timeout + patience {
-                tracing::debug!(peer = %connection.peer, session = %connection.session, "nothing is heard of it: closed");
+                tracing::debug!(peer = %connection.peer, session = %connection.session, "connection timed out, closing it");
                 // Apache counts both by this name.
                 self.stats.figures.add(Counter::SessionlessConnectionsExpired, 1);
                 connection.give_up();

@@ -185,7 +185,7 @@ impl State {
                 true
             }
             Some(Queued::Answer { frame, is_last }) => self.say_queued(slot, &frame, is_last),
-            _ => unreachable!("the front was no write just now"),
+            _ => unreachable!("the first request cannot be a write here"),
         }
     }
 }

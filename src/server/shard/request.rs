@@ -85,7 +85,7 @@ impl Shard {
             let Some(len) = usize::try_from(len).ok().filter(|len| *len <= self.options.frame_bytes_max) else {
                 tracing::warn!(
                     peer = %connection.peer, len, max = self.options.frame_bytes_max,
-                    "a frame of this length is not taken (jute.maxbuffer): closed"
+                    "request length is invalid or too large (jute.maxbuffer), closing connection"
                 );
                 state.stats.figures.add(Counter::LargeRequestsRejected, 1);
                 break Flow::Close;
@@ -198,7 +198,7 @@ impl State {
         let mut reader = Reader::new(frame);
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         let Ok(header) = RequestHeader::decode(&mut reader) else {
-            tracing::debug!(peer = %connection.peer, "a frame without a request: closed");
+            tracing::debug!(peer = %connection.peer, "malformed request header, closing connection");
             return Flow::Close;
         };
         connection.stats.received += 1;
@@ -212,7 +212,7 @@ impl State {
         if !options.enforced_schemes.is_empty()
             && !connection.identities.iter().any(|id| options.enforced_schemes.contains(id.scheme.as_ref()))
         {
-            tracing::warn!(peer = %connection.peer, "not authenticated by a scheme that is asked for: closed");
+            tracing::warn!(peer = %connection.peer, "client is not authenticated with a required scheme, closing connection");
             let refusal = ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH;
             put_header_reply(&mut connection.out, header.xid, Zxid::ZERO, refusal);
             connection.stage = Stage::Ending;
@@ -344,7 +344,7 @@ impl State {
             Err(auth::AuthFailed) => {
                 self.stats.auth_failed += 1;
                 let scheme: String = request.scheme.chars().take(SCHEME_LOGGED_MAX).collect();
-                tracing::warn!(peer = %connection.peer, scheme, "authentication failed: closed");
+                tracing::warn!(peer = %connection.peer, scheme, "authentication failed, closing connection");
                 put_header_reply(&mut connection.out, header.xid, Zxid::ZERO, ErrorCode::AUTH_FAILED);
                 connection.stage = Stage::Ending;
                 self.count_sent(slot);

@@ -149,7 +149,7 @@ impl State {
                 connection.stage = Stage::Finishing;
                 continue;
             }
-            tracing::info!(peer = %connection.peer, "its TLS 1.2 key has encrypted enough data, closing connection");
+            tracing::info!(peer = %connection.peer, "TLS 1.2 key reached its data limit, closing connection");
             connection.stage = Stage::Ending;
             if !connection.has_unsent() && !connection.is_writing {
                 Shard::all_said(connection);
@@ -164,7 +164,7 @@ impl Shard {
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
         let tls = self.options.tls.as_ref().expect("a door with TLS is opened only where there is TLS");
         let Some(_place) = Place::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {
-            tracing::warn!(peer = %stream.peer(), max = tls.handshakes_max, "too many TLS handshakes at once: closed");
+            tracing::warn!(peer = %stream.peer(), max = tls.handshakes_max, "too many concurrent TLS handshakes, closing connection");
             self.count(Counter::TlsHandshakesExceeded);
             return false;
         };
@@ -175,9 +175,9 @@ impl Shard {
             failed => {
                 let problem = match failed {
                     Some(Err(problem)) => problem,
-                    _ => "it took too long".to_owned(),
+                    _ => "timed out".to_owned(),
                 };
-                tracing::warn!(peer = %stream.peer(), problem, "no TLS handshake came about: closed");
+                tracing::warn!(peer = %stream.peer(), problem, "TLS handshake failed, closing connection");
                 self.count(Counter::UnsuccessfulHandshakes);
                 self.state.borrow_mut().stats.auth_failed += 1;
                 return false;
@@ -188,7 +188,7 @@ impl Shard {
             return false;
         };
         if let Some(subject) = session.client() {
-            tracing::debug!(peer = %connection.peer, subject, "a client with a certificate");
+            tracing::debug!(peer = %connection.peer, subject, "client presented a certificate");
             if connection.identities.add(auth::x509_identities(&subject, &self.options.auth)).is_err() {
                 tracing::warn!(peer = %connection.peer, "the subject of the client's certificate is too long, closing connection");
                 return false;
@@ -212,7 +212,7 @@ impl Shard {
         loop {
             records.clear();
             match self.handshakes.read(stream, &mut waited, &mut records).await {
-                Ok(0) => return Err("the client has ended the connection".to_owned()),
+                Ok(0) => return Err("the client closed the connection".to_owned()),
                 Ok(len) => self.state.borrow_mut().stats.figures.add(Counter::BytesReceived, len as u64),
                 Err(error) => return Err(error.to_string()),
             }
@@ -221,7 +221,7 @@ impl Shard {
                     *bytes = records;
                     return Ok(Beginning::Plain);
                 }
-                return Err("what the client has sent is no TLS".to_owned());
+                return Err("the client does not use TLS".to_owned());
             }
             let own = session.get_or_insert_with(|| Box::new(Session::new(&tls.acceptor)));
             let taken = self.handshakes.step(|| own.take(&records, bytes)).await;
@@ -233,7 +233,7 @@ impl Shard {
                 waited = Duration::ZERO;
             }
             if taken? == Taken::Ended {
-                return Err("the client has ended the connection".to_owned());
+                return Err("the client closed the connection".to_owned());
             }
             if !own.is_handshaking() {
                 return Ok(Beginning::Secured(session.expect("it was put there above")));
@@ -256,7 +256,7 @@ impl Shard {
             Ok(Taken::Ended) if bytes.len() > before => Some(bytes.len() - before),
             Ok(Taken::Ended) => None,
             Err(problem) => {
-                tracing::debug!(peer = %connection.peer, problem, "TLS failed: closed");
+                tracing::debug!(peer = %connection.peer, problem, "TLS error, closing connection");
                 if connection.is_writing {
                     // The reader would wait until the client has taken everything.
                     connection.give_up();

@@ -275,7 +275,7 @@ impl Shard {
         };
         connection.is_dirty = false;
         if connection.out.len() > OUT_MAX_BYTES {
-            tracing::warn!(peer = %connection.peer, "the client does not take what it is told: closed");
+            tracing::warn!(peer = %connection.peer, "client does not read its responses, closing connection");
             connection.give_up();
             return;
         }
