@@ -1,7 +1,8 @@
-//! The tasks that take new connections, one for each port, and deal them out to the shards, the one with the fewest first; and the
-//! task that opens another port where a reconfiguration names one ([`Doorman`]).
+//! Accepts client connections, with one task per port, and assigns each to the shard with the fewest connections. The
+//! [`Doorman`] moves a client port when a reconfiguration changes it.
 //!
-//! Not a listener per shard: the kernel would deal by hash, and a hundred sessions can land very unevenly.
+//! Shards have no listeners of their own: the kernel would assign connections by hash, which can spread a hundred
+//! sessions very unevenly.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,22 +27,22 @@ use super::shard::{Door, SharedCounts, ToShardInbox};
 /// How long to wait after a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Files that clients leave to the rest of the server, of those that it may have open: the log, snapshots and the other servers need
-/// some at any time, and a log that gets none ends the server.
+/// File descriptors that clients cannot use. The log, snapshots and peer connections need some at any time, and the
+/// server stops if the log cannot open a file.
 const FILES_RESERVED: u64 = 128;
 
-/// Between two words about clients that were turned away because of that.
+/// Minimum time between two warnings about clients rejected for lack of file descriptors.
 const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 
-/// Connections by client address. Touched when a connection begins and ends, never by a request.
+/// Connection counts by client address. Updated when a connection opens or closes, never per request.
 #[derive(Debug, Default)]
 pub(super) struct PerAddress {
-    /// Each port counts for itself, as in Apache's server.
+    /// Each port is counted separately, as in Apache ZooKeeper.
     counts: Mutex<BTreeMap<(IpAddr, bool), u32>>,
 }
 
 impl PerAddress {
-    /// Counts one more, unless `max` (0: no limit) are there already.
+    /// Counts a new connection. Returns false if the address already has `max` connections (0: no limit).
     fn enter(&self, address: IpAddr, door: Door, max: u32) -> bool {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry((address, door == Door::Secure)).or_insert(0);
@@ -52,7 +53,6 @@ impl PerAddress {
         true
     }
 
-    /// Counts one less.
     pub(super) fn leave(&self, address: IpAddr, door: Door) {
         let key = (address, door == Door::Secure);
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,13 +65,13 @@ impl PerAddress {
     }
 }
 
-/// How long to wait until a port is tried again that could not be opened.
+/// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// With nothing to open it only listens.
+/// The timeout while there is no port to retry.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Where clients are to find this server, as its own line in the configuration says; what it does not say stays.
+/// This server's client addresses, from its line in the configuration. `None` keeps the current address.
 #[derive(Clone, Debug)]
 pub(super) struct ClientPlaces {
     /// Without TLS.
@@ -80,7 +80,7 @@ pub(super) struct ClientPlaces {
     pub(super) secure_client: Option<HostPort>,
 }
 
-/// Looks after the ports for clients: opens another one, and closes the one before. Connections stay, as with Apache's server.
+/// Manages the client ports. When a port moves, existing connections stay open, as in Apache ZooKeeper.
 pub(super) struct Doorman {
     limits: Limits,
     backlog: u32,
@@ -92,7 +92,7 @@ pub(super) struct Doorman {
 
 struct OpenDoor {
     door: Door,
-    /// Its task's: gone when the server ends.
+    /// Owned by the accepting task, so it is gone once the server stops.
     listener: Weak<Listener>,
     close: Rc<Signal>,
 }
@@ -107,7 +107,7 @@ impl Doorman {
         Self { limits, backlog, shared, shards, resolver: Resolver::new(), open: Vec::new() }
     }
 
-    /// Takes connections at this port.
+    /// Starts accepting connections from `listener`.
     pub(super) fn open(&mut self, listener: Listener, door: Door) {
         let (listener, close) = (Rc::new(listener), Rc::new(Signal::default()));
         self.open.push(OpenDoor { door, listener: Rc::downgrade(&listener), close: close.clone() });
@@ -115,7 +115,8 @@ impl Doorman {
         spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
     }
 
-    /// Goes where it is told to, until nobody tells any more. What cannot be opened is tried again until something else is wanted.
+    /// Applies address changes until `places` is closed. Retries a port that cannot be opened until a later change
+    /// replaces it.
     pub(super) async fn stay(mut self, mut places: Receiver<ClientPlaces>) {
         let (mut client, mut secure_client) = (None, None);
         let mut told = Vec::new();
@@ -145,8 +146,8 @@ impl Doorman {
         }
     }
 
-    /// Only a door that is there moves: one with TLS needs more than a port. It is open where it was until it is where it is to be:
-    /// a wrong address in a reconfiguration must not cut off this server's clients.
+    /// Moves an existing port. It adds no port, because TLS needs more settings than an address. The old port stays
+    /// open until the new one is: a wrong address in a reconfiguration must not lock out this server's clients.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(%place, "the configuration names a client port that this server's zoo.cfg does not enable, not opening it");
@@ -181,7 +182,7 @@ impl Doorman {
         Err(last)
     }
 
-    /// All addresses are the IPv6 one where there is any, which takes IPv4 too.
+    /// The addresses to try, in order. For a wildcard, IPv6 comes first because it also accepts IPv4.
     async fn addresses(&self, place: &HostPort) -> io::Result<Vec<SocketAddr>> {
         if place.is_wildcard() {
             let all = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
@@ -191,30 +192,31 @@ impl Doorman {
     }
 }
 
-/// Whether who connects to one of these finds the other; all addresses are all, whatever their family.
+/// Whether two listen addresses are equivalent. The IPv4 and IPv6 wildcards count as equal.
 fn is_same(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && (one.ip() == other.ip() || one.ip().is_unspecified() && other.ip().is_unspecified())
 }
 
-/// How many connections may be there at once; 0: no limit.
+/// Limits on concurrent connections; 0: no limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// From one address (`maxClientCnxns`).
     pub(super) per_address: u32,
-    /// In all (`maxCnxns`).
+    /// In total (`maxCnxns`).
     pub(super) total: u32,
-    /// Files that the process may have open, connections among them (`ulimit -n`).
+    /// The process's limit of open files, including connections (`ulimit -n`).
     pub(super) files: u64,
 }
 
 impl Limits {
-    /// How many files may be open with one more client. Where there are few, three quarters.
+    /// Maximum number of open files after accepting a client. At least three quarters of the process's limit.
     fn files_with_clients(&self) -> u64 {
         self.files - FILES_RESERVED.min(self.files / 4)
     }
 }
 
-/// A client that no shard has yet. If none gets it, because the port goes elsewhere meanwhile, it does not count for ever.
+/// Guard for a counted connection that has not reached its shard. Undoes the count if the task is dropped because the
+/// port moves.
 struct Counted<'a> {
     shared: &'a SharedCounts,
     shard: u8,
@@ -295,10 +297,10 @@ mod tests {
     use crate::rt::inbox;
     use crate::rt::socket::Stream;
 
-    /// The most that anything here may take.
+    /// Timeout for every step of these tests.
     const LIMIT: Duration = Duration::from_secs(20);
 
-    /// A server's port for clients, and what its only shard is sent.
+    /// A client port and the inbox of its only shard.
     struct Entrance {
         doorman: Doorman,
         port: u16,
@@ -322,7 +324,7 @@ mod tests {
             self.doorman.move_to(&place, false).await
         }
 
-        /// Whether somebody listens there; who connects then comes to the shard.
+        /// Whether the port is open. If so, the connection must reach the shard.
         async fn serves(&mut self, host: [u8; 4]) -> bool {
             let Ok(_client) = Stream::connect((host, self.port).into(), LIMIT).await else { return false };
             let mut told = Vec::new();

@@ -1,7 +1,8 @@
-//! A stream that is made faster than its receiver takes it: what waits goes to a file without a name.
+//! Buffers a stream in an anonymous file when it is produced faster than it is received.
 //!
-//! A state's version of the tree keeps in memory what clients overwrite, so it has to be given up soon, and a learner may take minutes to receive
-//! everything. A fast learner never needs the file. Where there is no file system for it, or little room, the stream is made at the learner's pace.
+//! While a snapshot holds its version of the tree, overwritten data stays in memory. The version must therefore be
+//! released soon, but a learner may need minutes to receive it. A fast learner never needs the file. If the file system
+//! lacks anonymous files or free space, the stream is produced at the learner's pace.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,11 +20,11 @@ const READ_BYTES: usize = 1 << 20;
 pub(super) enum Ended {
     /// The connection is gone.
     Unwanted,
-    /// What was written cannot be read.
+    /// Reading the file back failed.
     Failed(io::Error),
 }
 
-/// What the receiver has not taken, oldest first: some bytes in memory, then the rest of the file.
+/// Unsent data, oldest first: some bytes in memory, then the rest of the file.
 pub(super) struct Backlog<'a> {
     pieces: &'a Sender<Piece>,
     first: Option<Vec<u8>>,
@@ -32,12 +33,12 @@ pub(super) struct Backlog<'a> {
 }
 
 impl<'a> Backlog<'a> {
-    /// Empty. The file will be on `folder`'s file system.
+    /// The file is created on demand on the file system of `folder`.
     pub(super) fn new(folder: &Path, pieces: &'a Sender<Piece>) -> Self {
         Self { pieces, first: None, folder: folder.to_owned(), file: None }
     }
 
-    /// Sends these bytes behind all others. Waits for the receiver only if they cannot be kept.
+    /// Appends to the stream. Blocks on the receiver only if the bytes cannot be buffered.
     pub(super) fn push(&mut self, bytes: Vec<u8>) -> Result<(), Ended> {
         self.send_some()?;
         if self.first.is_none() {
@@ -60,7 +61,7 @@ impl<'a> Backlog<'a> {
         Ok(())
     }
 
-    /// Sends what the receiver has room for.
+    /// Sends as much as possible without blocking.
     fn send_some(&mut self) -> Result<(), Ended> {
         while let Some(bytes) = self.next()? {
             match self.pieces.try_send(Piece::Bytes(bytes)) {
@@ -122,7 +123,7 @@ mod tests {
                     backlog.send_all().expect("received");
                 }
             });
-            // With a file all of it is made before the receiver takes anything.
+            // With a file, the whole stream is produced before the receiver reads anything.
             if is_kept {
                 may_read.recv().expect("made");
             }

@@ -25,12 +25,12 @@ pub(super) struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// The disk works since then, or has nothing to do.
+    /// Records when the current operation began; `None` if the disk is idle.
     pub(super) fn works_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
     }
 
-    /// An operation that was too slow has ended. Whether it still has to be counted.
+    /// Called when a slow operation ends. Returns whether it still has to be counted.
     fn is_new(&self) -> bool {
         !self.is_counted.swap(false, Ordering::Relaxed)
     }
@@ -87,7 +87,7 @@ impl SlowOperations {
         Self { threshold, quiet_until: Instant::default(), unsaid: 0, step: None }
     }
 
-    /// As Apache counts: in whole milliseconds, and only what is above the threshold.
+    /// Compares as Apache does: in whole milliseconds, and strictly greater.
     fn is_above(&self, took: Duration) -> bool {
         took.as_millis() > self.threshold.as_millis()
     }
@@ -112,7 +112,7 @@ impl SlowOperations {
         disk.is_new()
     }
 
-    /// The log core has had a turn, in which it may have waited for the disk.
+    /// Records the duration of a step of the log core, which may have blocked on the disk.
     pub(super) fn stepped(&mut self, took: Duration) {
         if self.is_above(took) {
             self.step = Some(took);

@@ -1,4 +1,4 @@
-//! A server inside a program: start it, use it, pull its plug, start it again.
+//! A server embedded in a program, which can start, use, crash and restart it.
 //!
 //! ```
 //! use zoo_server::server::ZookeeperServer;
@@ -13,7 +13,7 @@
 //! assert_eq!(stat.version, 1);
 //! assert!(server.set("/config", b"three", 0).is_err(), "a stale writer is refused");
 //!
-//! // As by power loss: what was acknowledged is there when the server is back.
+//! // Simulate a power failure. Acknowledged writes survive it.
 //! server.crash();
 //! server.start()?;
 //! let (data, stat) = server.get("/config")?;
@@ -24,7 +24,7 @@
 //! # }
 //! ```
 //!
-//! Or several that form an ensemble, each with a folder of its own:
+//! Several servers can form an ensemble, each with its own folder:
 //!
 //! ```
 //! use zoo_server::server::ZookeeperServer;
@@ -37,13 +37,13 @@
 //! ensemble.member(0).create("/config", b"one")?;
 //! assert_eq!(ensemble.member(1).get("/config")?.0, b"one", "whoever is asked");
 //!
-//! // One loses its power. The others are enough, and send it what it missed when it is back.
+//! // One server crashes. The others keep a quorum, and it catches up after its restart.
 //! ensemble.member(2).crash();
 //! ensemble.member(0).set("/config", b"two", 0)?;
 //! ensemble.member(2).start()?;
 //! assert_eq!(ensemble.member(2).get("/config")?.0, b"two");
 //!
-//! // The leader steps down, and another one takes over with all that was acknowledged.
+//! // The leader steps down. The new leader has all acknowledged writes.
 //! let before = ensemble.leader()?;
 //! let after = ensemble.election()?;
 //! assert_ne!(before, after);
@@ -89,16 +89,16 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The session timeout asked for, in milliseconds.
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
-/// The longest answer that is taken: data of a znode is bounded far below.
+/// Maximum size of a response. The limit on znode data is far lower.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// How long an ensemble may take to have a leader.
+/// How long an ensemble may take to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two looks whether it has.
+/// Polling interval while waiting for a leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(20);
 
-/// Ports of members are chosen from here: below those that the system gives to connections.
+/// Ports for members, below the system's ephemeral port range.
 const PORTS: Range<u16> = 20_000..32_000;
 
 /// Why a call failed.
@@ -110,27 +110,27 @@ pub enum CallError {
     /// The server refused, for instance with [`ErrorCode::BAD_VERSION`].
     #[error("{0}")]
     Refused(ErrorCode),
-    /// The server has ended by itself; it can be started again.
+    /// The server stopped unexpectedly. It can be started again.
     #[error("the server stopped unexpectedly: {0}")]
     Ended(#[from] ServerFailed),
     /// The connection to the server failed.
     #[error("connection to the server failed: {0}")]
     Connection(#[from] io::Error),
-    /// No server of the ensemble leads.
+    /// The ensemble has no leader.
     #[error("the ensemble has no leader")]
     NoLeader,
     /// A server could not be started again.
     #[error(transparent)]
     Start(Box<StartError>),
-    /// The server's answer could not be understood.
+    /// The server's response could not be decoded.
     #[error("invalid response from the server: {0}")]
     Answer(#[from] DecodeError),
 }
 
-/// A server in this process, on a port of the loopback that the system chooses. See the module's page.
+/// A server in this process, on a loopback port that the system chooses. See the module documentation for examples.
 pub struct ZookeeperServer {
     folder: PathBuf,
-    /// Which member of an ensemble it is; `None` if it is alone.
+    /// Its id and its ensemble; `None` for a standalone server.
     member: Option<(ServerId, Arc<Membership>)>,
     running: Option<Running>,
 }
@@ -141,19 +141,19 @@ struct Running {
 }
 
 impl ZookeeperServer {
-    /// A server that keeps its data in `folder`, which is made if it is not there. Does not start it.
+    /// Creates a server without starting it. Its data is kept in `folder`, which is created if it is missing.
     pub fn new(folder: impl AsRef<Path>) -> Self {
         Self { folder: folder.as_ref().to_owned(), member: None, running: None }
     }
 
-    /// `count` servers that are to form an ensemble over the loopback, each with its data in a folder below `folder`. Does not start
-    /// them.
+    /// Creates an ensemble of `count` servers on the loopback interface without starting them. Each keeps its data in a
+    /// subfolder of `folder`.
     ///
     /// # Errors
     /// If there are not enough free ports.
     ///
     /// # Panics
-    /// With no server, or more than 255.
+    /// If `count` is 0 or greater than 255.
     pub fn ensemble(folder: impl AsRef<Path>, count: usize) -> Result<Ensemble, CallError> {
         assert!((1..=MEMBERS_MAX).contains(&count), "an ensemble of {count} servers");
         let ports = free_ports(2 * count)?;
@@ -174,10 +174,10 @@ impl ZookeeperServer {
         Ok(Ensemble { members: members.collect() })
     }
 
-    /// Starts it: recovers what the folder holds, and serves. Does nothing if it runs.
+    /// Recovers the data in the folder and starts serving. Does nothing if the server is already running.
     ///
     /// # Errors
-    /// If the folder cannot be used, is used by another server, or holds damaged data, or io_uring is not to be had.
+    /// If the folder is unusable, locked by another server or corrupted, or if io_uring is unavailable.
     pub fn start(&mut self) -> Result<(), StartError> {
         if self.running.is_none() {
             let server = Server::start(self.options())?;
@@ -196,12 +196,12 @@ impl ZookeeperServer {
         options
     }
 
-    /// Whether it leads, as it says itself.
+    /// Whether the server reports itself as leader.
     fn is_leading(&self) -> bool {
         self.ask(b"srvr").is_ok_and(|answer| answer.lines().any(|line| line == "Mode: leader"))
     }
 
-    /// The answer to a four-letter word.
+    /// Runs a four-letter command and returns its output.
     fn ask(&self, word: &[u8; 4]) -> Result<String, CallError> {
         let mut stream = TcpStream::connect_timeout(&self.address()?, ANSWER_TIMEOUT)?;
         stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
@@ -211,8 +211,8 @@ impl ZookeeperServer {
         Ok(answer)
     }
 
-    /// What the server tells its operator (`mntr`), by name: counts, sizes, and the latencies of [`crate::latency`], for instance
-    /// `zk_op_setData_latency_p99` and `zk_stage_sync_avg` in microseconds. Empty while it has no leader.
+    /// The server's metrics (`mntr`) by name: counts, sizes, and the latencies of [`crate::latency`]. Examples are
+    /// `zk_op_setData_latency_p99` and `zk_stage_sync_avg`, in microseconds. Empty while there is no leader.
     ///
     /// # Errors
     /// [`CallError::NotRunning`], [`CallError::Connection`].
@@ -222,7 +222,7 @@ impl ZookeeperServer {
         Ok(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
-    /// Where clients of any kind can connect.
+    /// The address to which any ZooKeeper client can connect.
     ///
     /// # Errors
     /// [`CallError::NotRunning`].
@@ -230,7 +230,7 @@ impl ZookeeperServer {
         self.running.as_ref().map(|running| running.server.address()).ok_or(CallError::NotRunning)
     }
 
-    /// Makes a persistent znode that everybody may use; durable when this returns.
+    /// Creates a persistent znode with an open ACL. It is durable when this returns.
     ///
     /// # Errors
     /// [`ErrorCode::NODE_EXISTS`], [`ErrorCode::NO_NODE`] if the parent is missing, and others.
@@ -255,8 +255,8 @@ impl ZookeeperServer {
         self.call(OpCode::SET_DATA, |out| request.encode(out), Stat::decode)
     }
 
-    /// A znode's data and numbers. A member of an ensemble catches up with its leader first, so what was acknowledged by any member
-    /// before is seen.
+    /// Returns a znode's data and stat. An ensemble member first syncs with its leader, so the result reflects every
+    /// write that any member acknowledged earlier.
     ///
     /// # Errors
     /// [`ErrorCode::NO_NODE`], and others.
@@ -281,14 +281,15 @@ impl ZookeeperServer {
         self.call(OpCode::DELETE, |out| request.encode(out), |_| Ok(()))
     }
 
-    /// Ends it as a power failure would: what was not durable is gone, nothing is finished. It can be started again.
+    /// Simulates a power failure: pending work is abandoned, and data that is not durable is lost. The server can be
+    /// started again.
     pub fn crash(&mut self) {
         if let Some(running) = self.running.take() {
             running.server.crash();
         }
     }
 
-    /// Ends it in order: what was accepted is finished.
+    /// Shuts down cleanly, after finishing the accepted requests.
     pub fn stop(&mut self) {
         if let Some(running) = self.running.take() {
             drop(running.client);
@@ -296,7 +297,7 @@ impl ZookeeperServer {
         }
     }
 
-    /// If the server has failed, that is why a call did.
+    /// If the call fails and the server has failed too, returns the server's failure as the cause.
     fn call<T>(
         &mut self,
         op: OpCode,
@@ -336,13 +337,13 @@ impl ZookeeperServer {
     }
 }
 
-/// Servers in this process that form an ensemble. See the module's page.
+/// Servers in this process that form an ensemble. See the module documentation for an example.
 pub struct Ensemble {
     members: Vec<ZookeeperServer>,
 }
 
 impl Ensemble {
-    /// Starts those that do not run. They elect a leader; calls wait for it.
+    /// Starts all members that are not running. Later calls wait until they have elected a leader.
     ///
     /// # Errors
     /// As [`ZookeeperServer::start`].
@@ -350,28 +351,28 @@ impl Ensemble {
         self.members.iter_mut().try_for_each(ZookeeperServer::start)
     }
 
-    /// How many there are, running or not.
+    /// The number of members, running or not.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether there are none, which never is so.
+    /// Always false: an ensemble has at least one member.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// One of them, counted from 0.
+    /// The member at `index`, counted from 0.
     ///
     /// # Panics
-    /// If there are not so many.
+    /// If `index` is out of range.
     pub fn member(&mut self, index: usize) -> &mut ZookeeperServer {
         &mut self.members[index]
     }
 
-    /// Which one leads; waits until one does.
+    /// Waits for a leader and returns its index.
     ///
     /// # Errors
-    /// [`CallError::NoLeader`] if too few run, or they cannot agree.
+    /// [`CallError::NoLeader`] if too few members are running or the election fails.
     pub fn leader(&self) -> Result<usize, CallError> {
         let deadline = clock::now() + ELECTION_TIMEOUT;
         loop {
@@ -385,11 +386,11 @@ impl Ensemble {
         }
     }
 
-    /// The leader steps down: it is ended in order, the others elect one of themselves, and it comes back and follows. Which one
-    /// leads then.
+    /// Forces an election and returns the new leader's index. The old leader shuts down cleanly and restarts as a
+    /// follower after the election.
     ///
     /// # Errors
-    /// [`CallError::NoLeader`] if those that run are not enough without their leader, which then is started again all the same.
+    /// [`CallError::NoLeader`] if there is no quorum without the old leader. It is restarted in that case too.
     pub fn election(&mut self) -> Result<usize, CallError> {
         let before = self.leader()?;
         self.members[before].stop();
@@ -398,13 +399,13 @@ impl Ensemble {
         after
     }
 
-    /// Ends all of them in order.
+    /// Shuts down all members cleanly.
     pub fn stop(&mut self) {
         self.members.iter_mut().for_each(ZookeeperServer::stop);
     }
 }
 
-/// Ports of the loopback where nobody listens.
+/// Finds unused loopback ports.
 pub(super) fn free_ports(count: usize) -> Result<Vec<u16>, CallError> {
     let mut taken = Vec::new();
     let first = process::random() % PORTS.len() as u64;
@@ -427,7 +428,7 @@ impl Drop for ZookeeperServer {
     }
 }
 
-/// One session, one request at a time. A failed call gives it up; the next call opens another.
+/// A session with one request at a time. A failed call discards it, and the next call opens a new one.
 #[derive(Debug)]
 struct Client {
     stream: TcpStream,
@@ -458,7 +459,7 @@ impl Client {
         Ok(client)
     }
 
-    /// As [`Client::connect`], again and again while the server has no leader, and so closes the connection.
+    /// Retries [`Client::connect`], because a server without a leader closes the connection.
     fn connect_patiently(address: SocketAddr) -> Result<Self, CallError> {
         let deadline = clock::now() + ELECTION_TIMEOUT;
         loop {
@@ -469,7 +470,7 @@ impl Client {
         }
     }
 
-    /// Whether the server has not ended the session, which it does when nothing was asked for its timeout.
+    /// Whether the connection is still open. The server closes it when the idle session expires.
     fn is_connected(&self) -> bool {
         let peek = || {
             self.stream.set_nonblocking(true)?;
@@ -513,7 +514,7 @@ mod tests {
     use crate::replica::message::{Ask, ConnectionId, Question, ShardBatch, ShardItem, Write};
     use crate::server::shard::ToReplicaInbox;
 
-    /// A part of the server is made to panic. The next call says so at once, and a new start has all that was acknowledged.
+    /// After a server thread panics, the next call reports it at once, and a restart recovers all acknowledged writes.
     fn lose<T>(part: &str, options: impl FnOnce(&mut Options), panic: impl FnOnce(&Server) -> T) {
         let folder = tempfile::tempdir().expect("a folder");
         let mut server = ZookeeperServer::new(folder.path());
@@ -551,7 +552,7 @@ mod tests {
             "zoo-shard-0",
             |_| (),
             |server| {
-                // Answered to a connection that asked nothing: the second.
+                // The response goes to the second connection, which sent no request.
                 let idle = Client::connect(server.address()).expect("connects");
                 let mut path = Vec::new();
                 path.put_ustring("/");
@@ -577,7 +578,7 @@ mod tests {
             "zoo-replica",
             |_| (),
             |server| {
-                // Asked by a shard that is not there.
+                // The request comes from a shard that does not exist.
                 let ask = Ask { shard: 200, ticket: 1, question: Question::Stats };
                 tell_replica(server, ShardItem::Ask(ask), Vec::new());
             },

@@ -1,7 +1,8 @@
-//! What a learner is sent in bulk: parts of the log, and the leader's whole state.
+//! Bulk transfers to a learner: ranges of the log, and snapshots of the leader's state.
 //!
-//! A thread of its own makes each, because neither the log core nor the replica may wait for it. The number of threads is limited. Learners can
-//! receive as slowly as they like, so those without a vote cannot take all of them, nor can servers that no configuration names.
+//! Each stream has its own thread, because neither the log core nor the replica may block on it. The number of threads
+//! is limited, and a slow learner can hold one for a long time. So observers and servers outside the configuration may
+//! use only some of them.
 
 use std::cell::Cell;
 use std::io;
@@ -18,17 +19,17 @@ use crate::storage::apache::SnapWriter;
 use crate::storage::log::read_between;
 use crate::wire::quorum::put_committed;
 
-/// Pieces of about a megabyte that are made ahead.
+/// Pieces that are produced in advance, about a megabyte each.
 const PIECES_AHEAD: usize = 2;
 
-/// How much of a state is a piece.
+/// Size of one piece of a snapshot.
 const STATE_PIECE_BYTES: usize = 1 << 20;
 
 /// Most streams at a time. Each needs a thread, some megabytes and one of the executor's 64 inboxes, and every peer that
 /// reaches the quorum port can request one.
 const STREAMS_MAX: usize = 32;
 
-/// How many streams there may be when a learner of this rank gets one more.
+/// A learner of this rank gets a stream only while fewer than this many are running.
 const fn streams_max(rank: LearnerRank) -> usize {
     match rank {
         LearnerRank::Voter => STREAMS_MAX,
@@ -45,7 +46,8 @@ pub(super) enum Piece {
     End,
 }
 
-/// Begins a stream; `None`: there are too many, ask again later. An error if no thread could be started.
+/// Starts a stream. Returns `None` if too many are running, and the caller retries later. Fails if no thread can be
+/// started.
 pub(super) type Start = Box<dyn FnMut() -> io::Result<Option<LearnerStream>>>;
 
 /// Starts streams.
@@ -65,7 +67,8 @@ impl LearnerStreams {
         self.stream(rank, "zoo-log-reader", move |pieces| send_log(folder, after, through, pieces))
     }
 
-    /// A state. Its version of the tree is held until all of it was made: what clients overwrite meanwhile takes memory.
+    /// A snapshot. Its version of the tree is held until it is fully serialized; data overwritten meanwhile stays in
+    /// memory.
     pub(super) fn state(&self, rank: LearnerRank, state: SnapWriter) -> Start {
         let folder = self.log_folder.clone();
         self.stream(rank, "zoo-state", move |pieces| send_state(&folder, state, pieces))
@@ -93,7 +96,7 @@ impl LearnerStreams {
 /// A stream that is under way.
 pub(super) struct LearnerStream {
     pieces: Receiver<Piece>,
-    /// How many there are.
+    /// Number of running streams.
     count: Rc<Cell<usize>>,
 }
 
@@ -127,7 +130,7 @@ fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
             is_more = state.fill(&mut bytes, STATE_PIECE_BYTES);
             backlog.push(bytes)?;
         }
-        // From here on clients' writes need no more memory.
+        // Release the version, so that it no longer keeps overwritten data in memory.
         drop(state);
         backlog.send_all()
     };
@@ -164,7 +167,7 @@ mod tests {
     use super::*;
     use crate::rt::executor::{self, spawn};
 
-    /// Each takes one of the 64 inboxes of the executor, and one more ended the process.
+    /// Each stream takes one of the executor's 64 inboxes. Exceeding them used to abort the process.
     #[test]
     fn only_so_many_are_made_at_a_time() {
         let executor = spawn("learner-streams", None, executor::Options::default(), || async {

@@ -1,7 +1,7 @@
-//! The log core's thread: pinned, alone with the disk, asleep in its own ring.
+//! The log core's thread. It is pinned to a core, owns the disk and sleeps in its own io_uring.
 //!
-//! It takes commands from its inbox, steps the storage core, and sleeps until an operation completes or the inbox's doorbell is
-//! rung. All decisions are the core's; this file only waits.
+//! It takes commands from its inbox, steps the storage core, and sleeps until an operation completes or a command
+//! arrives. The core makes all decisions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,98 +26,99 @@ use super::shard::ToReplicaInbox;
 /// Commands taken in one go.
 const INBOX_TAKE_MAX: usize = 64;
 
-/// Between the slices of a snapshot, or of what is purged, the thread sleeps for so long at least, unless there is a batch to write. Whoever
-/// shares its core and was just told that something is durable can say so to the client meanwhile, and the device has time for the
-/// log.
+/// Minimum sleep between the slices of a snapshot or purge, unless there is a batch to write. Threads on the same core
+/// can meanwhile acknowledge durable writes to clients, and the device has time for the log.
 const SLICE_PAUSE: Duration = Duration::from_micros(100);
 
-/// What the replica wants of the log.
+/// A command from the replica to the log.
 pub(super) enum LogCommand {
     /// Make these records durable, as one group commit.
     Append(Batch),
     /// Write a snapshot.
     Snapshot { version: Version, sessions: Vec<(SessionId, i32)> },
-    /// Cut the log behind this zxid, and bring back the state there: [`LogMessage::Reloaded`] or
+    /// Truncate the log after this zxid and reload the state. Answered by [`LogMessage::Reloaded`] or
     /// [`LogMessage::TruncateImpossible`].
     Truncate { to: Zxid },
-    /// Save what was promised, behind everything appended before: [`LogMessage::EpochsSaved`] or
+    /// Save the epochs after all earlier appends. Answered by [`LogMessage::EpochsSaved`] or
     /// [`LogMessage::EpochsFailed`].
     SaveEpochs(EpochChange),
-    /// Save these configurations, before everything that comes behind: [`LogMessage::Configured`] or
+    /// Save these configurations before running later commands. Answered by [`LogMessage::Configured`] or
     /// [`LogMessage::ConfigureFailed`].
     Configure { committed: Arc<Membership>, last_seen: Option<Arc<Membership>> },
-    /// This version takes the place of everything: [`LogMessage::Installed`] or [`LogMessage::InstallFailed`].
+    /// Replace the stored state with this version. Answered by [`LogMessage::Installed`] or
+    /// [`LogMessage::InstallFailed`].
     Install {
         version: Version,
         sessions: Vec<(SessionId, i32)>,
-        /// Names the new log; drawn at random.
+        /// Random id of the new log.
         log_id: u64,
         /// See [`crate::replica::Action::Install`].
         is_foreign: bool,
     },
     /// Keep the log after this transaction for other servers, as [`Command::Keep`] does.
     Keep(Option<Zxid>),
-    /// Time passed: try again what failed for lack of room.
+    /// Retry operations that failed for lack of disk space.
     Tick,
-    /// Finish what was given, say that all is durable, and end.
+    /// Finish pending work, mark the log as durable, and exit.
     Close,
-    /// End at once, as if the power had failed.
+    /// Exit at once, as in a power failure.
     Crash,
 }
 
-/// What the log tells the replica.
+/// A report from the log to the replica.
 pub(super) enum LogMessage {
     /// All records up to this one are durable.
     Durable {
         through: Zxid,
         /// How long the disk took for it.
         took: Took,
-        /// Whether that is longer than the operator wants to bear without a word, and not counted yet.
+        /// The write exceeded the warning threshold and has not been counted yet.
         is_slow: bool,
     },
-    /// Something else than a batch took the disk so long.
+    /// A disk operation other than a batch exceeded the warning threshold.
     SlowDisk,
-    /// What may be given, as a sum of costs since the start; whether the disk is full beyond it.
+    /// How much may be appended, as the sum of costs since the start, and whether the disk is full beyond that.
     Room { admit_through: u64, full: bool },
-    /// A snapshot is durable, or was given up.
+    /// A snapshot is durable or has failed.
     SnapshotDone {
         zxid: Zxid,
         /// Its length in bytes, if it was written.
         len: Option<u64>,
     },
-    /// The log was cut; this is what it holds now. Costs and room count from the start again.
+    /// The state after a truncation. Costs and granted space are counted from zero again.
     Reloaded(Box<Recovered>),
-    /// What lies before the cut is not here. Nothing was changed.
+    /// The state at the truncation point cannot be rebuilt locally. Nothing was changed.
     TruncateImpossible,
-    /// The state that a leader's replaces is kept for a while.
+    /// The local state that the leader's snapshot replaces is kept for a while.
     Kept,
     /// The epochs are durable.
     EpochsSaved,
     /// The configurations are durable.
     Configured,
-    /// They could not be saved, and the operator was told why.
+    /// The configurations could not be saved. The reason was logged.
     ConfigureFailed,
-    /// There was no room for the epochs: those before still hold.
+    /// There was no disk space for the epochs. The previous ones remain valid.
     EpochsFailed,
-    /// The version has taken the place of everything, durably. The next [`LogMessage::Room`] may tell less than the last.
+    /// The version has durably replaced the stored state. The next [`LogMessage::Room`] may grant less than the last
+    /// one.
     Installed(Zxid),
-    /// There was no room for it. Everything is as before.
+    /// There was no disk space for the snapshot. Nothing was changed.
     InstallFailed(Zxid),
-    /// The disk failed. What was not durable will never be.
+    /// The disk failed. Pending records will never become durable.
     Failed,
 }
 
 /// Why the thread ended.
 #[derive(Debug)]
 pub(super) enum Ended {
-    /// As it was told to.
+    /// On request.
     Closed,
-    /// The disk failed, or does not hold what was written.
+    /// The disk failed or returned corrupted data.
     Failed(StorageError),
 }
 
-/// Runs the storage core until it is told to end, or the disk fails, of which the caller tells the replica
-/// ([`LogMessage::Failed`]). Runs on the thread that called it.
+/// Runs the storage core on the calling thread until it is closed or the disk fails. The caller reports a failure to
+/// the replica ([`LogMessage::Failed`]).
 pub(super) fn run(
     mut disk: Box<dyn Disk>,
     mut core: LogCore,
@@ -132,11 +133,11 @@ pub(super) fn run(
     let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut completions = Vec::new();
     loop {
-        // Taking also asks for the doorbell to be rung by whatever comes behind it.
+        // This call also makes the next command ring the doorbell.
         let taken = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX);
         let is_more = matches!(taken, Ok(len) if len == INBOX_TAKE_MAX);
         if taken.is_err() {
-            // The replica is gone without a word: end as it did.
+            // The replica exited without a command, so exit as abruptly.
             return Ended::Closed;
         }
         for command in commands.drain(..) {
@@ -201,14 +202,14 @@ pub(super) fn run(
         for completion in completions.drain(..) {
             core.complete(completion);
         }
-        // A cut is told by a step, never by a completion.
+        // Only a step reports a truncation, never a completion.
         if let Told::Ended(ended) = report(&mut core, to_replica, &mut slow) {
             return ended;
         }
         if !core.is_appending() && slow.operations.settled(watch) {
             let _ = to_replica.send_blocking(ToReplicaInbox::Log(LogMessage::SlowDisk));
         }
-        // A batch that came meanwhile has rung already.
+        // A batch that arrived meanwhile has already rung the doorbell.
         if core.is_quiet()
             && inbox.is_empty()
             && let Some(rest) = core.rest()
@@ -224,17 +225,17 @@ struct Slow<'a> {
     operations: SlowOperations,
 }
 
-/// What the core had to say.
+/// The outcome of forwarding the core's reports.
 enum Told {
-    /// What the replica was told.
+    /// All reports were forwarded.
     All,
-    /// And then, that the log was cut.
+    /// The last report was a truncation.
     Cut,
-    /// And then, that it has ended.
+    /// The core has closed or failed.
     Ended(Ended),
 }
 
-/// Tells the replica what the core has to say.
+/// Forwards the core's reports to the replica.
 fn report(core: &mut LogCore, to_replica: &Sender<ToReplicaInbox>, slow: &mut Slow<'_>) -> Told {
     while let Some(report) = core.poll_report() {
         let message = match report {
@@ -279,13 +280,13 @@ fn report(core: &mut LogCore, to_replica: &Sender<ToReplicaInbox>, slow: &mut Sl
             Report::Failed(error) => return Told::Ended(failed(error)),
             Report::Closed => return Told::Ended(Ended::Closed),
         };
-        // A replica that is gone has nobody to tell any more.
+        // If the replica is gone, the report is no longer needed.
         let _ = to_replica.send_blocking(ToReplicaInbox::Log(message));
     }
     Told::All
 }
 
-/// Brings back the state at a cut, for the replica, and opens the folder again.
+/// After a truncation, recovers the state for the replica and reopens the folder.
 fn reload(
     core: LogCore,
     disk: &mut dyn Disk,

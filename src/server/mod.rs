@@ -1,15 +1,15 @@
-//! The server: shards, the replica's executor, the log's thread, and how they are started and stopped. Nearly all of our
-//! asynchronous code is here, and no decision about data: those are the cores' below.
+//! The server: shards, the replica's executor, the log thread, startup and shutdown. Nearly all asynchronous code is
+//! here. Decisions about data are made by the cores in the lower layers.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
 //! | [`node`] | starting and stopping a whole server |
 //! | `shard/` | one executor's share of the clients |
-//! | `acceptor` | new connections, dealt out |
+//! | `acceptor` | accepts connections and assigns them to shards |
 //! | `replica_shell` | the executor that runs the replica |
 //! | `peers/` | the other servers of the ensemble, on the replica's executor |
-//! | `learner_stream` | what another server is sent in bulk, made by a thread of its own |
-//! | `backlog` | the part of a stream that its receiver has not taken |
+//! | `learner_stream` | bulk transfers to learners, each on its own thread |
+//! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | `disk_watch` | warnings about a slow or hanging disk |
 //! | [`embedded`] | [`ZookeeperServer`], a server inside a program |

@@ -1,8 +1,8 @@
-//! A whole server: started in the order in which its parts depend on each other, ended in the reverse.
+//! A complete server. Its parts start in dependency order and stop in reverse order.
 //!
 //! ```text
 //!  start:  folder (lock, self test) ▶ recovery ▶ ports ▶ log thread ▶ replica ▶ shards ▶ acceptor
-//!  stop:   acceptor ▶ replica drains ▶ log marks all as durable ▶ shards say their last words
+//!  stop:   acceptor ▶ replica drains ▶ log marks all as durable ▶ shards flush responses
 //! ```
 
 use std::net::SocketAddr;
@@ -38,24 +38,26 @@ use super::replica_shell::{self, EnsembleWiring, Recovery, Wiring};
 use super::shard::{self, Door, SharedCounts, ToReplicaInbox};
 use super::storage_folder;
 
-/// Messages that may wait for a shard. Batches, so few are many.
+/// Capacity of a shard's inbox. Messages are batches, so a small number is enough.
 const SHARD_INBOX_MAX: usize = 1024;
 
-/// Messages that may wait for the replica.
+/// Capacity of the replica's inbox.
 const REPLICA_INBOX_MAX: usize = 1024;
 
-/// Moves to other ports that may wait; each comes with a reconfiguration.
+/// Maximum number of pending port changes. Each comes from a reconfiguration.
 const DOORMAN_INBOX_MAX: usize = 64;
 
-/// Commands that may wait for the log. Never reached, and must not be: the log waits for the replica, so the replica must not wait
-/// for the log. While a disk hangs a follower gives its log a batch a turn, and so does a leader whom the others' acknowledgements
-/// let go on: each takes at least a block of the room that was granted, which is never more than two segments. Of other commands few
-/// can wait. The queue takes memory only for what is in it.
+/// Capacity of the log's inbox. It must never fill up: the log blocks on the replica, so the replica must not block on
+/// the log.
+///
+/// While the disk hangs, a follower appends one batch per turn, as does a leader whose followers form a quorum. Each
+/// batch uses at least one block of the granted space, which never exceeds two segments. Few other commands can be
+/// pending. Unused capacity takes no memory.
 const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 
-/// Turns on a core that several threads share. Where a write passes from one to the next, the next is to run at once, not when the
-/// one before has gone to sleep: first the log, for until a write is on its way to the disk nobody has anything to wait for, then the
-/// shard, whose client waits, and last the replica, which by then has told both.
+/// Scheduler time slices for threads that share a core. A woken thread with a shorter slice runs at once, without
+/// waiting for the current thread to sleep. The log comes first, because everything else waits for the disk. The shard
+/// is next, because its client is waiting. The replica is last, because it has already notified both.
 const LOG_TURN: Duration = limits::TURN_MIN;
 const SHARD_TURN: Duration = Duration::from_micros(200);
 const REPLICA_TURN: Duration = Duration::from_micros(300);
@@ -63,24 +65,24 @@ const REPLICA_TURN: Duration = Duration::from_micros(300);
 /// Why a server did not start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The port.
+    /// A port could not be opened.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The data folder.
+    /// The data folder could not be opened.
     #[error(transparent)]
     Folder(#[from] OpenError),
-    /// What is in it.
+    /// The stored data could not be recovered.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// An executor.
+    /// An executor could not be started.
     #[error(transparent)]
     Executor(#[from] executor::StartError),
-    /// A thread.
+    /// A thread could not be started.
     #[error("a thread could not be started: {0}")]
     Thread(std::io::Error),
 }
 
-/// A running server. Dropping it leaves it running until the process ends: [`Server::stop`] ends it in order.
+/// A running server. If dropped, it keeps running until the process exits. [`Server::stop`] shuts it down cleanly.
 pub struct Server {
     address: SocketAddr,
     secure_address: Option<SocketAddr>,
@@ -93,21 +95,21 @@ pub struct Server {
     executors: Vec<JoinHandle>,
 }
 
-/// How a server ended by itself.
+/// Why a server stopped unexpectedly.
 #[derive(Debug, Error)]
 pub enum ServerFailed {
-    /// The disk failed; the message has been logged, and the next start recovers what was acknowledged.
+    /// The disk failed. The error was logged, and acknowledged writes are recovered on restart.
     #[error("disk failure: {0}")]
     Disk(StorageError),
-    /// A part of the server panicked, which is a mistake of ours.
+    /// A server thread panicked, which is a bug.
     #[error("the thread {0} panicked, please report this bug")]
     Panicked(String),
 }
 
-/// A port and what it takes.
+/// A listener and the kind of connections that it accepts.
 type OpenDoor = (Listener, Door);
 
-/// Opens the ports; where they are, without TLS and with it.
+/// Opens the client ports. Also returns the plaintext address and the TLS address.
 fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 2]), StartError> {
     let is_unified = options.shard.tls.as_ref().is_some_and(|tls| tls.port_unification);
     let plain = if is_unified { Door::Either } else { Door::Plain };
@@ -124,8 +126,8 @@ fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 
     Ok((doors, addresses))
 }
 
-/// The newest records as learners are sent them. What came before the first of them is not known, so it only says where the
-/// others begin.
+/// Builds the in-memory history for learners from the newest records. The first record's predecessor is unknown, so
+/// that record only provides the base zxid.
 fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
     match records.first() {
         Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
@@ -136,15 +138,16 @@ fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> 
 }
 
 impl Server {
-    /// Recovers what the folder holds, and serves.
+    /// Recovers the stored data and starts serving.
     ///
     /// # Errors
-    /// Says what is wrong, where, and what to do about it.
+    /// The error names the problem, its location and the remedy.
     pub fn start(mut options: Options) -> Result<Self, StartError> {
         if let Err(error) = limits::raise_open_files() {
             tracing::warn!(%error, "the limit of open files could not be raised");
         }
-        // A member takes what other servers have accepted. Alone, a request makes one record, or two if its session has to become a global one.
+        // A member must log any record that other servers accept. On a standalone server a request creates one record,
+        // or two if its session is upgraded to a global one.
         let record_len = match &options.ensemble {
             Some(_) => options.storage.record_len_max,
             None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
@@ -165,7 +168,7 @@ impl Server {
             Some(mut ensemble) => {
                 config_store = ensemble.config_store.take();
                 let election_port = peers::open_election_port(&ensemble.peers)?;
-                // What a leader proposes has to fit into a record of the log.
+                // A leader's proposal must fit into one log record.
                 let bytes_max = &mut ensemble.replica.packet_bytes_max;
                 *bytes_max = options.storage.record_len_max.min(*bytes_max);
                 let mut data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
@@ -193,7 +196,7 @@ impl Server {
             shard_inboxes.push(receiver);
         }
 
-        // A part that is lost ends the others: half a server would take connections and answer nobody.
+        // If one thread fails, stop the others. A partial server would accept connections and never respond.
         let has_failed = Arc::new(AtomicBool::new(false));
         let alarm = {
             let (has_failed, to_replica, to_shards) = (has_failed.clone(), to_replica.clone(), to_shards.clone());
@@ -262,8 +265,8 @@ impl Server {
             disk_watch,
             sync_warning,
         };
-        // Where the first shard and the replica share a core they share an executor, too: what they tell each other is then a call,
-        // not a thread that is woken.
+        // If the first shard and the replica share a core, they also share an executor. Their messages then need no
+        // thread wake-up.
         let is_shared = options.cores.replica.is_some() && options.cores.shards.first() == Some(&options.cores.replica);
         let replica = move || replica_shell::run(replica, replica_inbox, wiring);
         let (mut with_shard, mut executors) = (None, Vec::new());
@@ -290,7 +293,7 @@ impl Server {
             let number = u8::try_from(number).expect("there are at most 256 shards");
             let (shard_options, shared, version) = (shard_options.clone(), shared.clone(), version.clone());
             let (to_replica, to_shards) = (to_replica.clone(), to_shards.clone());
-            // The first shard also accepts for all.
+            // The first shard accepts connections for all shards.
             let doors = doors.take();
             let replica = with_shard.take();
             executors.push(executor::spawn(
@@ -306,7 +309,8 @@ impl Server {
                     let inbox = (to_shards[usize::from(number)].clone(), inbox);
                     let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
                     match replica {
-                        // Not as a task of its own: the end of the shard would drop it before it had told the others.
+                        // A separate task would be dropped when this shard exits, before it has notified the other
+                        // shards.
                         Some(replica) => drop(zip(replica(), shard).await),
                         None => shard.await,
                     }
@@ -317,12 +321,12 @@ impl Server {
         Ok(Self { address, secure_address, is_direct, shared, to_replica, has_failed, log, executors })
     }
 
-    /// Where it listens: without TLS, if it does.
+    /// The plaintext listen address, or the TLS address if there is no plaintext port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where it listens with TLS (`secureClientPort`).
+    /// The TLS listen address (`secureClientPort`).
     pub fn secure_address(&self) -> Option<SocketAddr> {
         self.secure_address
     }
@@ -332,18 +336,18 @@ impl Server {
         self.is_direct
     }
 
-    /// What ends the server when called, from any thread: it finishes what it has accepted. [`Server::wait`] returns
-    /// afterwards.
+    /// Returns a function that starts a clean shutdown from any thread. The server finishes the accepted requests, and
+    /// then [`Server::wait`] returns.
     pub fn stopper(&self) -> impl Fn() + Send + Sync + 'static {
         let (shared, to_replica) = (self.shared.clone(), self.to_replica.clone());
         move || {
             shared.is_stopping.store(true, Ordering::Relaxed);
-            // If the replica is gone the server ends already.
+            // If the replica is gone, the server is already stopping.
             let _ = to_replica.send_blocking(ToReplicaInbox::Stop);
         }
     }
 
-    /// Whether it ends, or a part of it has ended: [`Server::wait`] does not wait for long then.
+    /// Whether the server is stopping or one of its threads has exited. If so, [`Server::wait`] returns soon.
     pub fn has_ended(&self) -> bool {
         self.has_failed.load(Ordering::SeqCst)
             || self.shared.is_stopping.load(Ordering::Relaxed)
@@ -354,7 +358,7 @@ impl Server {
     /// Waits until the server has ended.
     ///
     /// # Errors
-    /// If it did not end because it was told to.
+    /// If the server stopped because of a disk failure or a panic.
     pub fn wait(self) -> Result<(), ServerFailed> {
         let log = self.log.join();
         let mut panicked = None;
@@ -371,13 +375,13 @@ impl Server {
         }
     }
 
-    /// What shards tell the replica, for tests that tell it what no shard would.
+    /// Lets tests send the replica messages that no shard would send.
     #[cfg(test)]
     pub(super) fn replica_inbox(&self) -> &Sender<ToReplicaInbox> {
         &self.to_replica
     }
 
-    /// Ends it in order, and waits for that.
+    /// Shuts down cleanly and waits until the server has stopped.
     pub fn stop(self) {
         self.stopper()();
         if let Err(error) = self.wait() {
@@ -385,7 +389,7 @@ impl Server {
         }
     }
 
-    /// Ends it as a power failure would: nothing is finished, nothing more is made durable.
+    /// Simulates a power failure: pending work is abandoned, and nothing more is made durable.
     pub fn crash(self) {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         let _ = self.to_replica.send_blocking(ToReplicaInbox::Crash);

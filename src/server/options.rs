@@ -1,4 +1,4 @@
-//! What the server wants to be told before it starts; `config` fills it from the operator's words.
+//! The server's startup options. `config` fills them from the operator's configuration.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::tls;
 use crate::tree;
 use crate::zab::HistoryOptions;
 
-/// A whole server.
+/// Options of a complete server.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Where clients connect; `None`: by TLS only.
@@ -33,42 +33,42 @@ pub struct Options {
     pub snapshot_folder: PathBuf,
     /// Where the log is kept; may be the same.
     pub log_folder: PathBuf,
-    /// Names a log that begins in an empty folder: drawn at random.
+    /// Random id for a new log in an empty folder.
     pub log_id: u64,
     /// Threads that help to decode a snapshot.
     pub recovery_threads: usize,
-    /// The server's number, which stands in the top byte of its sessions' ids.
+    /// The server's id, which forms the top byte of its session ids.
     pub server_id: ServerId,
-    /// Whether sessions may have passwords that no client can derive (see `session::password`). An ensemble with a server that does not allow
-    /// it uses Apache's.
+    /// Allows session passwords that clients cannot derive (see `session::password`). If any member disables this, the
+    /// ensemble uses Apache's passwords.
     pub session_keys: bool,
-    /// Which core runs what.
+    /// Assignment of threads to cores.
     pub cores: Cores,
     /// Connections from one address (`maxClientCnxns`); 0: no limit.
     pub connections_per_address_max: u32,
-    /// Connections in all (`maxCnxns`); 0: no limit.
+    /// Total connections (`maxCnxns`); 0: no limit.
     pub connections_max: u32,
-    /// What shards need to know.
+    /// Options of the shards.
     pub shard: ShardOptions,
-    /// What turns requests into transactions.
+    /// Options of the pipeline, which turns requests into transactions.
     pub pipeline: pipeline::Options,
     /// How the replica behaves.
     pub replica: replica::Options,
     /// How data is kept.
     pub storage: storage::core::Options,
-    /// A sync of the log that takes longer is told to the operator (`fsync.warningthresholdms`).
+    /// A log sync that takes longer causes a warning (`fsync.warningthresholdms`).
     pub sync_warning: Duration,
-    /// The tree's.
+    /// Options of the data tree.
     pub tree: tree::Options,
-    /// The ensemble that it is a member of; `None` for a server that stands alone.
+    /// Ensemble options; `None` for a standalone server.
     pub ensemble: Option<EnsembleOptions>,
     /// Fail the n-th write or sync of the disk: for tests of real processes only.
     pub fault: Option<crate::rt::faulty::Fault>,
 }
 
 impl Options {
-    /// One server with defaults throughout, its data in `folder`, on a port of the loopback that the system chooses. Its
-    /// threads run wherever the kernel likes. `config` begins with it, and programs that embed a server leave it at that.
+    /// Defaults for a standalone server with its data in `folder`, on a loopback port that the system chooses. Threads
+    /// are not pinned. `config` and embedded servers both start from these values.
     pub fn in_folder(folder: &Path) -> Self {
         let hash_seed = process::random();
         let pipeline = pipeline::Options::default();
@@ -127,25 +127,25 @@ impl Options {
     }
 }
 
-/// A server's part in an ensemble.
+/// Options of an ensemble member.
 #[derive(Clone, Debug)]
 pub struct EnsembleOptions {
-    /// How it elects, leads and follows.
+    /// Election and replication.
     pub replica: replica::EnsembleOptions,
-    /// How it speaks with the others.
+    /// Connections to the other servers.
     pub peers: PeerOptions,
-    /// Where changed configurations are kept; `None`: nowhere, a restart begins with the first.
+    /// Stores changed configurations. With `None`, a restart uses the initial configuration.
     pub config_store: Option<Arc<dyn ConfigStore>>,
 }
 
-/// Where a server keeps the ensemble's configurations. Called on the thread of the log, so that what is saved is durable before what
-/// the log is given behind it.
+/// Stores the ensemble's configurations. Called on the log thread, so a configuration is durable before any later log
+/// record.
 pub trait ConfigStore: fmt::Debug + Send + Sync {
-    /// Makes these durable: the configuration that holds, and a newer one that is proposed.
+    /// Durably saves the committed configuration and a newer proposed one, if any.
     ///
     /// # Errors
-    /// What could not be written and why, for the operator. The server does not acknowledge such a configuration, leaves the quorum
-    /// and tries again. Apache's server goes on.
+    /// A message for the operator that says what could not be written and why. The server does not acknowledge the
+    /// configuration, leaves the quorum and retries. Apache ZooKeeper continues instead.
     fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String>;
 }
 
@@ -178,33 +178,33 @@ impl EnsembleOptions {
     }
 }
 
-/// What this server needs to know of the others, and how it speaks with them.
+/// Addresses, timeouts and limits for connections to the other servers.
 #[derive(Clone, Debug)]
 pub struct PeerOptions {
-    /// This server's number; a member has it.
+    /// This server's id.
     pub my_id: ServerId,
-    /// All servers, and where they are.
+    /// All servers and their addresses.
     pub membership: Arc<Membership>,
     /// This server and its addresses, also if `membership` does not name it: it is about to join, or was removed.
     pub own: Option<Member>,
     /// A newer configuration that was proposed before the last stop, as in [`replica::EnsembleOptions`]: its members are needed
     /// to complete it.
     pub last_seen: Option<Arc<Membership>>,
-    /// Election and quorum port are open on all addresses of the machine (`quorumListenOnAllIPs`), not only on the member's own.
+    /// Listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured ones.
     pub listen_on_all: bool,
     /// Members may have several addresses, and all servers understand that (`multiAddress.enabled`).
     pub multi_address: bool,
-    /// Attempts to open the election port (`electionPortBindRetry`), a second apart; 0: without end.
+    /// Attempts to open the election port (`electionPortBindRetry`), a second apart; 0: no limit.
     pub bind_tries_max: u32,
     /// How long it may take to connect to an election port (`cnxTimeout`).
     pub connect_timeout: Duration,
-    /// How long who connects to our election port may take to say who he is (`quorumCnxnTimeoutMs`).
+    /// How long a peer may take to identify itself on the election port (`quorumCnxnTimeoutMs`).
     pub handshake_timeout: Duration,
     /// How long all attempts to connect to the leader may take together (`connectToLearnerMasterLimit`, `initLimit`).
     pub dial_budget: Duration,
-    /// Between two of them (`leaderConnectDelayDuringRetryMs`).
+    /// Delay between two attempts to connect to the leader (`leaderConnectDelayDuringRetryMs`).
     pub dial_pause: Duration,
-    /// Bytes that may wait to be sent to one learner, or to the leader; the connection ends beyond it.
+    /// Maximum bytes queued for one learner or for the leader. Beyond it the connection is closed.
     pub link_bytes_max: usize,
 }
 
@@ -228,20 +228,20 @@ impl PeerOptions {
     }
 }
 
-/// Bytes that may wait for one learner unless something else is said. Much, because what is proposed while it takes a snapshot
-/// waits here.
+/// Default limit of a learner's send queue. It is large because proposals queue up while the learner receives a
+/// snapshot.
 pub const LINK_BYTES_MAX: usize = 1 << 30;
 
-/// `fsync.warningthresholdms` where nothing is said: Apache's default.
+/// Apache's default for `fsync.warningthresholdms`.
 pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 
-/// `jute.maxbuffer` where nothing is said: Apache's default.
+/// Apache's default for `jute.maxbuffer`.
 pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
 
 /// Bytes of requests that may wait for the disk over the whole server, if there is enough memory.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
 
-/// The part of the memory that requests may take which wait for the disk, and also the part for answers that clients do not take.
+/// Requests that wait for the disk may use the memory divided by this number. Unsent responses may use the same amount.
 const WAITING_MEMORY_PART: u64 = 8;
 
 fn memory_for_waiting() -> usize {
@@ -249,92 +249,94 @@ fn memory_for_waiting() -> usize {
     usize::try_from(memory / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
 }
 
-/// [`ShardOptions::queued_bytes_max`] for each of so many shards: more than a few connections' worth.
+/// The [`ShardOptions::queued_bytes_max`] for this number of shards. Always enough for several connections.
 pub fn queued_bytes_max(shards: usize) -> usize {
     (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
 }
 
-/// [`ShardOptions::held_bytes_max`] for each of so many shards.
+/// The [`ShardOptions::held_bytes_max`] for this number of shards.
 pub fn held_bytes_max(shards: usize) -> usize {
     (memory_for_waiting() / shards).max(1 << 20)
 }
 
-/// Which core runs what. `None`: wherever the kernel likes.
+/// Assignment of threads to cores. `None` leaves a thread unpinned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cores {
     /// One for each shard.
     pub shards: Vec<Option<usize>>,
-    /// The replica's.
+    /// The replica's core.
     pub replica: Option<usize>,
-    /// The log's.
+    /// The log thread's core.
     pub log: Option<usize>,
     /// How long executors look for work before they sleep.
     pub spin: Duration,
 }
 
-/// What a shard needs to know.
+/// Options of a shard.
 #[derive(Clone, Debug)]
 pub struct ShardOptions {
-    /// The longest request that is taken (`jute.maxbuffer`), in bytes.
+    /// Maximum request size in bytes (`jute.maxbuffer`).
     pub frame_bytes_max: usize,
-    /// Bytes of requests that may wait for the disk over all connections of a shard; beyond it who wants to add to them is not
-    /// read from.
+    /// Bytes of requests per shard that may wait for the disk. Beyond it the shard stops reading from connections that
+    /// would add more.
     pub queued_bytes_max: usize,
-    /// Bytes of answers and events that clients of a shard may leave untaken together. Beyond it the connection that holds the most of them
-    /// is closed, unless the other shards have left as much of theirs.
+    /// Maximum bytes of unsent responses and events per shard. Beyond it the connection with the largest backlog is
+    /// closed, unless the other shards have enough unused budget.
     pub held_bytes_max: usize,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,
-    /// How clients prove who they are, and whether it matters.
+    /// Authentication and access control.
     pub auth: pipeline::auth::Options,
-    /// Schemes of which a client must have one before it may ask anything (`enforce.auth.schemes`); empty: none.
+    /// A client must authenticate with one of these schemes before other requests (`enforce.auth.schemes`). Empty: not
+    /// enforced.
     pub enforced_schemes: BTreeSet<String>,
-    /// SASL for clients; `None`: it is answered as by a server where it is not set up.
+    /// SASL for clients. With `None`, a SASL request succeeds without authenticating the client.
     pub sasl: Option<SaslOptions>,
-    /// TLS for clients; `None`: no port takes it.
+    /// TLS for clients; `None`: disabled.
     pub tls: Option<TlsOptions>,
-    /// How long a connection may take to become a session, and how long one with a session may be silent beyond its timeout.
+    /// How long a connection may take to establish a session, and how long it may stay silent beyond its session
+    /// timeout.
     pub sessionless_timeout: Duration,
     /// Whether clients may connect while this server leads (`leaderServes`).
     pub leader_serves: bool,
     /// Milliseconds of a tick.
     pub tick_ms: u32,
-    /// How long the end of a connection, or of the server, may take.
+    /// How long closing a connection or stopping the server may take.
     pub drain_timeout: Duration,
-    /// Which four-letter words are answered.
+    /// The allowed four-letter commands.
     pub words: admin::word::Whitelist,
-    /// What `conf`, `envi` and others tell of the server.
+    /// Information for `conf`, `envi` and other commands.
     pub about: Arc<About>,
 }
 
 /// SASL for clients.
 #[derive(Clone, Debug)]
 pub struct SaslOptions {
-    /// Who they may be, with their passwords.
+    /// The users and their passwords.
     pub users: pipeline::auth::digest_md5::Users,
-    /// `allowSaslFailedClients`: who fails may stay, as nobody, unless SASL is enforced.
+    /// `allowSaslFailedClients`: a client whose login fails stays connected, unauthenticated, unless SASL is enforced.
     pub failed_allowed: bool,
 }
 
 /// TLS for clients.
 #[derive(Clone, Debug)]
 pub struct TlsOptions {
-    /// What every handshake needs.
+    /// Keys and settings for handshakes.
     pub acceptor: tls::Acceptor,
-    /// `client.portUnification`: the port without TLS takes both.
+    /// `client.portUnification`: the plaintext port also accepts TLS.
     pub port_unification: bool,
-    /// Handshakes that may go on at once; connections beyond them are closed.
+    /// Maximum number of concurrent handshakes. Further connections are closed.
     pub handshakes_max: u32,
     /// How long a handshake may take.
     pub handshake_timeout: Duration,
 }
 
-/// What operators may ask of the server that does not change while it runs.
+/// Information for four-letter commands that is fixed at startup.
 #[derive(Clone, Debug)]
 pub struct About {
     /// For `conf` and `envi`.
     pub told: admin::status::About,
-    /// The port that is really listened on.
+    /// The port that was actually bound.
     pub client_port: u16,
     /// Where snapshots are kept.
     pub data_folder: PathBuf,

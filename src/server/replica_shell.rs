@@ -1,5 +1,5 @@
-//! The executor that runs the [`Replica`]: takes what has arrived, has it handled, performs what comes out. The only place
-//! where the replica meets a clock.
+//! The event loop of the [`Replica`]: it passes incoming messages to the replica and performs the resulting actions. It
+//! is the replica's only source of time.
 
 use std::future::poll_fn;
 use std::path::PathBuf;
@@ -36,42 +36,42 @@ use super::shard::{SharedCounts, ToReplicaInbox, ToShardInbox};
 /// Messages taken in one go: all of them join one group commit.
 const INBOX_TAKE_MAX: usize = 1024;
 
-/// What the shell holds beside the replica.
+/// The shell's channels and settings.
 pub(super) struct Wiring {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
     pub(super) log: Sender<LogCommand>,
-    /// How often the replica is told that time has passed, at the least.
+    /// Maximum time between two ticks of the replica.
     pub(super) tick: Duration,
     pub(super) drain_timeout: Duration,
     /// How long recovery took, for the operator.
     pub(super) recovery: Recovery,
-    /// The other servers; `None` for a server that stands alone.
+    /// The other servers; `None` for a standalone server.
     pub(super) ensemble: Option<EnsembleWiring>,
-    /// Where operators' words look.
+    /// State shared with the shards and their four-letter commands.
     pub(super) shared: Arc<SharedCounts>,
-    /// What the log's disk does, and how long an operation may take.
+    /// Detects log operations that hang for longer than `sync_warning`.
     pub(super) disk_watch: Arc<DiskWatch>,
     pub(super) sync_warning: Duration,
 }
 
-/// What the start took, for the operator.
+/// Startup metrics.
 pub(super) struct Recovery {
     pub(super) took: Duration,
     /// Replayed from the log.
     pub(super) transactions: u64,
 }
 
-/// What a member needs besides.
+/// The additional wiring of an ensemble member.
 pub(super) struct EnsembleWiring {
     pub(super) peers: PeerOptions,
     pub(super) election_port: Vec<Listener>,
     /// Where the log is, for learners that need more of it than is in memory.
     pub(super) log_folder: PathBuf,
-    /// Who looks after the ports for clients.
+    /// The task that manages the client ports.
     pub(super) doorman: Sender<ClientPlaces>,
 }
 
-/// Votes and links are looked after at least so often in an ensemble; sooner if the replica asks for it.
+/// Maximum tick interval in an ensemble, for votes and links. The replica can request an earlier tick.
 const MEMBER_TICK: Duration = Duration::from_millis(50);
 
 /// Runs the replica until the server stops or the log fails.
@@ -97,12 +97,12 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
     let mut crashed = false;
     let mut shift = Shift::default();
     let mut woken = started;
-    // A member begins to vote before anything has happened.
+    // A member sends its first votes before any event arrives.
     hands.perform(&mut replica).await;
     loop {
         let due = replica.next_timer().map_or(next_tick, |timer| timer.min(next_tick));
         let done = clock::now();
-        // A shard of this executor runs in the same task, and may wake it each time while the log answers.
+        // A shard on this executor runs in the same task. It and the log may keep that task busy without a pause.
         let gave_way = shift.worked(done.since(woken)).await;
         let wait = due.since(done);
         let mut has_waited = false;
@@ -120,7 +120,7 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
             break;
         }
         if !has_waited && !gave_way && hands.peers.is_some() {
-            // Only a task that waits lets the sockets of the others be looked at, and a busy replica never does.
+            // Peer sockets are polled only while this task waits, and a busy replica never waits.
             yield_now().await;
         }
         let now = Now { instant: clock::now(), wall: clock::wall() };
@@ -145,15 +145,15 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
             }
         }
         if crashed {
-            // What is not durable is not said. Shards close their connections; the server ends.
+            // Acknowledge nothing that is not durable. The shards close their connections and the server stops.
             break;
         }
         for event in hands.peers.as_ref().map(Peers::take).unwrap_or_default() {
             replica.handle(now, event);
         }
         if now.instant.since(next_tick) > pace {
-            // A tick that comes far too late comes after a pause of the machine: signs of life may still wait to be read, so
-            // nobody expires before everybody had time to be heard.
+            // A very late tick means that the machine was paused. Heartbeats may still be unread, so delay all timeouts
+            // until they can be read.
             quiet_until = now.instant + pace;
         }
         let is_due = replica.next_timer().is_some_and(|timer| timer <= now.instant);
@@ -173,7 +173,8 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
             if hangs.look(&disk_watch, now.instant) {
                 hands.watch.figures.add(Counter::SlowSyncs, 1);
             }
-            // A full log is asked again for room. One that is behind is not asked twice: ticks must never fill its inbox.
+            // The tick makes a full log check for space again. Skip it if the log is busy: ticks must never fill its
+            // inbox.
             if hands.log.is_empty() {
                 let _ = hands.log.try_send(LogCommand::Tick);
             }
@@ -194,21 +195,21 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
     }
 }
 
-/// Everything that the replica acts through.
+/// Performs the replica's actions.
 struct Hands {
     shards: Vec<Sender<ToShardInbox>>,
-    /// Shards that have been sent something for which none of their clients waits, and may still sleep.
+    /// Shards that were sent a message without a wake-up, because none of their clients waits for it.
     to_wake: Vec<usize>,
     log: Sender<LogCommand>,
     watch: Stopwatch,
     peers: Option<Peers>,
     doors: Option<Doors>,
     shared: Arc<SharedCounts>,
-    /// The lease that shards have.
+    /// The lease last granted to the shards.
     lease: Instant,
 }
 
-/// Where clients find this server by the configuration that holds.
+/// This server's client addresses in the committed configuration.
 struct Doors {
     my_id: ServerId,
     places: (Option<HostPort>, Option<HostPort>),
@@ -222,7 +223,7 @@ impl Doors {
         Self { my_id: options.my_id, places, doorman }
     }
 
-    /// What is new in this configuration.
+    /// Records and returns the addresses that `membership` changes.
     fn configured(&mut self, membership: &Membership) -> Option<ClientPlaces> {
         let own = membership.members.get(&self.my_id)?;
         let new = |before: &mut Option<HostPort>, now: &Option<HostPort>| {
@@ -237,12 +238,12 @@ impl Doors {
 }
 
 impl Hands {
-    /// Performs all that the replica asks for. A send waits while the other side's inbox is full: that is the back-pressure, and
-    /// it cannot lock up, because shards never stop to take from their inboxes while they wait for ours, and the log's, which
-    /// does, is never full (`LOG_INBOX_MAX`).
+    /// Performs all pending actions. A send waits while the receiver's inbox is full, which provides back-pressure.
+    /// This cannot deadlock. Shards keep draining their inboxes while they wait for the replica's. The log does not,
+    /// but its inbox is never full (`LOG_INBOX_MAX`).
     async fn perform(&mut self, replica: &mut Replica) {
         while let Some(action) = replica.poll_action() {
-            // Whoever is gone ends the server himself; there is nobody to tell.
+            // Send errors are ignored: a receiver that has exited stops the server itself.
             match action {
                 Action::Append(batch) => {
                     let _ = self.log.send(LogCommand::Append(batch)).await;
@@ -321,11 +322,11 @@ impl Hands {
             peers.flush();
             peers.limit_queues(|link| replica.learner_rank(link));
         }
-        // Behind the wake-ups of those who have somebody to answer.
+        // Wake these shards after those with waiting clients.
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 
-    /// Tells the shards until when they may answer clients, behind all that was sent to them before.
+    /// Lets the shards answer clients until `until`. The grant is ordered after all earlier messages to them.
     async fn grant_lease(&mut self, until: Instant) {
         if std::mem::replace(&mut self.lease, until) != until && self.shared.lease.grant(until) {
             for shard in &self.shards {
@@ -334,12 +335,12 @@ impl Hands {
         }
     }
 
-    /// Says which version shards are about to get, before one of them can show it to a client.
+    /// Publishes the version's zxid before any shard can show that version to a client.
     fn announce(&self, version: &Version) {
         self.shared.newest.store(version.zxid().0, Ordering::SeqCst);
     }
 
-    /// Says something to another server.
+    /// Performs an action that involves another server.
     fn speak(&mut self, replica: &Replica, action: Action) {
         let Some(peers) = &self.peers else {
             panic!("peer action on a standalone server");
@@ -383,7 +384,7 @@ impl Hands {
         }
     }
 
-    /// What the log said, as the replica is to hear it.
+    /// Converts a log report into an event for the replica.
     fn hear_log(&mut self, message: LogMessage, now: Now) -> Event {
         match message {
             LogMessage::Durable { through, took, is_slow } => {
@@ -412,7 +413,7 @@ impl Hands {
     }
 }
 
-/// Takes the times of what the log does for the replica, for the operator: the replica itself has no clock.
+/// Timing metrics for the log and for elections. They are measured here because the replica has no clock.
 struct Stopwatch {
     figures: Figures,
     stages: Stages,
@@ -420,7 +421,7 @@ struct Stopwatch {
     expired_before: u64,
     mismatches_before: u64,
     snapshot_begun: Option<Instant>,
-    /// When the election began that is not decided yet, and since when nobody is served.
+    /// When the current election began, and when the server stopped serving clients.
     electing_since: Option<Instant>,
     unavailable_since: Option<Instant>,
     /// When the leader was elected, until this server serves clients under it.
@@ -474,7 +475,7 @@ impl Stopwatch {
         }
     }
 
-    /// The server's part is another one.
+    /// Records a change of role.
     fn stands(&mut self, standing: Standing, now: Instant) {
         match standing {
             Standing::Standalone => {}
@@ -513,7 +514,8 @@ impl Stopwatch {
         self.figures.add(Counter::SlowSyncs, u64::from(is_slow));
     }
 
-    /// Forgets all that was measured and counted (`srst`), `expired` sessions and `mismatches` of digests among it.
+    /// Resets all metrics (`srst`). `expired` and `mismatches` are the current totals of expired sessions and digest
+    /// mismatches.
     fn reset(&mut self, expired: u64, mismatches: u64) {
         self.figures.reset();
         self.stages.reset();

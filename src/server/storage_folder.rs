@@ -1,4 +1,4 @@
-//! The data folder of a server: opened, locked, tested, and its contents brought back.
+//! Opens, locks, tests and recovers a server's data folder.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::tree::Tree;
 
 use super::options::Options;
 
-/// Recovery that takes longer than this tells how far it is.
+/// Interval of progress messages during recovery.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 
 /// An open folder.
@@ -29,7 +29,7 @@ pub(super) struct Folder {
     pub(super) is_direct: bool,
 }
 
-/// What was in it.
+/// The state recovered from the folder.
 pub(super) struct Recovered {
     pub(super) tree: Tree,
     pub(super) sessions: Vec<(SessionId, i32)>,
@@ -38,7 +38,7 @@ pub(super) struct Recovered {
     pub(super) history: Vec<(Zxid, Bytes)>,
     /// Replayed from the log.
     pub(super) transactions: u64,
-    /// The size of the snapshot that it began with.
+    /// Size of the loaded snapshot in bytes.
     pub(super) snapshot_len: u64,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
     Ok(Folder { disk, doorbell, is_direct })
 }
 
-/// How a folder is recovered, at the start and behind a cut.
+/// The options for recovery, at startup and after a truncation.
 pub(super) fn how_to_recover(options: &Options) -> recovery::Options {
     let (history_records_max, history_bytes_max) = options
         .ensemble
@@ -80,7 +80,7 @@ pub(super) fn how_to_recover(options: &Options) -> recovery::Options {
     }
 }
 
-/// Brings back what the folder holds, and makes it ready to be written to.
+/// Recovers the stored state and opens the log for writing.
 pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovered, StorageError> {
     let start = clock::now();
     let mut reporter = Reporter::new();
@@ -130,7 +130,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
     })
 }
 
-/// Tells the operator how far a long recovery is.
+/// Logs the progress of a long recovery.
 pub(super) struct Reporter {
     told: Instant,
 }

@@ -1,4 +1,4 @@
-//! Where servers are found, and where this one listens to them. Names are looked up whenever they are used.
+//! Peer addresses and this server's listen addresses. Host names are resolved on every use.
 
 use std::fmt;
 use std::io;
@@ -46,7 +46,7 @@ pub(super) async fn all_of(resolver: &Resolver, member: Option<&Member>, limit: 
     found
 }
 
-/// Where to listen: an address of ours, or a port on all of them.
+/// A listen address: a specific host, or a port on all local addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Bind {
     Host(HostPort),
@@ -63,7 +63,7 @@ impl fmt::Display for Bind {
 }
 
 impl Bind {
-    /// What to try, one after the other.
+    /// The addresses to try, in order.
     pub(super) async fn resolve(&self, resolver: &Resolver) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Host(host) => resolver.resolve(&host.host, host.port).await,
@@ -71,7 +71,7 @@ impl Bind {
         }
     }
 
-    /// Opens it: at the first of its addresses that is ours and free.
+    /// Listens on the first address that is local and free.
     pub(super) async fn listen(&self, resolver: &Resolver, backlog: u32) -> io::Result<Listener> {
         let mut last = io::Error::other("no address");
         for address in self.resolve(resolver).await? {
@@ -83,7 +83,7 @@ impl Bind {
         Err(last)
     }
 
-    /// The same for a thread that may wait.
+    /// The blocking variant of `resolve`.
     pub(super) fn resolve_blocking(&self) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Host(host) => resolver::lookup_blocking(&host.host, host.port),
@@ -92,19 +92,19 @@ impl Bind {
     }
 }
 
-/// IPv6 takes IPv4 as well, where there is IPv6.
+/// The wildcard addresses. IPv6 comes first because it also accepts IPv4.
 fn all(port: u16) -> Vec<SocketAddr> {
     [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)]
         .map(|address| SocketAddr::new(address, port))
         .to_vec()
 }
 
-/// Where learners of `own`, this server, are listened to.
+/// The quorum port addresses of this server, `own`.
 pub(super) fn quorum_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
     binds(options, own, |address| &address.quorum)
 }
 
-/// Where votes are listened to.
+/// The election port addresses of this server, `own`.
 pub(super) fn election_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
     binds(options, own, |address| &address.election)
 }

@@ -10,7 +10,7 @@ use crate::replica::event::LinkId;
 /// that is closed for this can usually continue with a DIFF.
 pub(super) const STRANGERS_BYTES_MAX: usize = 64 << 20;
 
-/// What is queued for one learner.
+/// The size of one learner's send queue.
 pub(super) struct Queue {
     pub(super) link: LinkId,
     pub(super) rank: LearnerRank,

@@ -1,7 +1,7 @@
-//! What sockets tell the replica on the same executor: a queue that the shell empties each turn.
+//! The queue of events from peer sockets to the replica, on the same executor. The shell drains it every turn.
 //!
-//! Whoever reads a socket tells what it brought and then waits until that is taken. So each socket has at most one read's worth
-//! in the queue, the replica's pace is the socket's pace, and no peer can fill our memory.
+//! A reader task pushes its data and waits until the shell has taken it. So each socket has at most one read in the
+//! queue. This back-pressure keeps a peer from filling the memory.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -11,7 +11,6 @@ use std::task::{Context, Poll, Waker};
 use crate::replica::Event;
 use crate::replica::event::{DialId, LinkId};
 
-/// See the file's page.
 #[derive(Default)]
 pub(super) struct Events {
     queue: RefCell<VecDeque<Event>>,
@@ -22,7 +21,6 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Something happened.
     pub(super) fn push(&self, event: Event) {
         self.queue.borrow_mut().push_back(event);
         if let Some(taker) = self.taker.borrow_mut().take() {
@@ -30,7 +28,7 @@ impl Events {
         }
     }
 
-    /// Waits until all that was pushed is taken.
+    /// Waits until all queued events have been taken.
     pub(super) async fn taken(&self) {
         let turn = self.turn.get();
         poll_fn(|cx| {
@@ -55,14 +53,14 @@ impl Events {
         Poll::Pending
     }
 
-    /// Takes all.
+    /// Drains the queue and wakes the readers.
     pub(super) fn take(&self) -> VecDeque<Event> {
         self.turn.set(self.turn.get() + 1);
         self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
         std::mem::take(&mut *self.queue.borrow_mut())
     }
 
-    /// What waits of these links was said before they were given up, and is not heard any more.
+    /// Discards the pending events of abandoned links.
     pub(super) fn forget_links(&self, is_given_up: impl Fn(LinkId) -> bool) {
         self.queue.borrow_mut().retain(|event| match event {
             Event::LinkOpened(link, _)
@@ -74,7 +72,7 @@ impl Events {
         });
     }
 
-    /// What waits of this dial was said before it was given up, and is not heard any more.
+    /// Discards the pending events of an abandoned dial.
     pub(super) fn forget_dial(&self, dial: DialId) {
         self.queue.borrow_mut().retain(|event| match event {
             Event::LeaderConnected(of) | Event::LeaderBytes(of, _) | Event::LeaderLost(of) => *of != dial,
@@ -83,7 +81,7 @@ impl Events {
     }
 }
 
-/// One task tells another that there is something to look at. Told before it waits, it does not wait.
+/// A notification from one task to another. If it is set before the wait, the wait returns at once.
 #[derive(Default)]
 pub(in crate::server) struct Signal {
     is_set: Cell<bool>,
@@ -91,7 +89,6 @@ pub(in crate::server) struct Signal {
 }
 
 impl Signal {
-    /// Tells.
     pub(in crate::server) fn set(&self) {
         self.is_set.set(true);
         if let Some(waker) = self.waker.borrow_mut().take() {
@@ -99,7 +96,7 @@ impl Signal {
         }
     }
 
-    /// Waits to be told.
+    /// Waits until the signal is set, and clears it.
     pub(in crate::server) async fn wait(&self) {
         poll_fn(|cx| {
             if self.is_set.replace(false) {

@@ -1,11 +1,10 @@
-//! The one connection of this server to its leader.
+//! This server's connection to its leader.
 //!
-//! As `Learner.connectToLeader`: each address of the leader is tried, with a pause in between and within a budget, and the first
-//! connection that stands is taken. A leader that was just elected may need a moment to open its port, so being refused is no
-//! reason to look for another at once. Nor is it one to sit out Apache's whole pause: the first are short, as nobody is served
-//! meanwhile; five times the whole pause is waited before the leader is given up.
+//! As in `Learner.connectToLeader`, the leader's addresses are tried with pauses until one connects or the time budget
+//! ends. A new leader may need a moment to open its port, so a refused connection is retried. The first pauses are
+//! shorter than Apache's, because no clients are served meanwhile. The dial fails after five full-length pauses.
 //!
-//! A dial that was hung up, or followed by another, never speaks again.
+//! A dial that was hung up or replaced produces no more events.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -25,23 +24,22 @@ use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 
-/// How often the whole pause is waited.
+/// Number of full-length pauses before the dial fails.
 const WHOLE_PAUSES: u32 = 5;
 
-/// The first pause; each is twice the one before, up to the whole one.
+/// The first pause. It doubles up to the full length.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// While it is to be read slowly: how often to look whether that is still so.
+/// How often a throttled reader checks whether it is still throttled.
 const SLOW_READ_STEP: Duration = Duration::from_millis(50);
 
-/// See the file's page.
 pub(super) struct Leader {
     options: Rc<PeerOptions>,
     view: Rc<View>,
     resolver: Rc<Resolver>,
     events: Rc<Events>,
     dial: RefCell<Option<Dial>>,
-    /// Between two reads.
+    /// Delay between two reads.
     pub(super) read_pause: Cell<Duration>,
 }
 
@@ -60,7 +58,7 @@ impl Leader {
         Rc::new(Self { options, view, resolver, events, dial: RefCell::default(), read_pause: Cell::default() })
     }
 
-    /// Connects to `leader`, and tells how that went.
+    /// Connects to `leader` and reports the result as an event.
     pub(super) fn dial(self: &Rc<Self>, id: DialId, leader: ServerId) {
         let before = self.dial.borrow().as_ref().map(|dial| dial.id);
         if let Some(before) = before {
@@ -71,7 +69,7 @@ impl Leader {
         spawn_local(async move { this.run(id, leader).await });
     }
 
-    /// Ends the connection; nothing of it is heard any more.
+    /// Closes the connection and discards its pending events.
     pub(super) fn hang_up(&self, id: DialId) {
         let mut dial = self.dial.borrow_mut();
         if dial.as_ref().is_none_or(|dial| dial.id != id) {
@@ -95,7 +93,7 @@ impl Leader {
         }
     }
 
-    /// What was pushed leaves.
+    /// Sends the queued packets.
     pub(super) fn flush(&self) {
         if let Some(Dial { connection: Some((_, outbox)), .. }) = &*self.dial.borrow() {
             outbox.flush();
@@ -154,7 +152,7 @@ impl Leader {
         }
     }
 
-    /// The dial ended without our asking.
+    /// Reports that the dial ended unexpectedly.
     fn lost(&self, id: DialId) {
         let mut dial = self.dial.borrow_mut();
         if dial.as_ref().is_none_or(|dial| dial.id != id) {
@@ -166,7 +164,7 @@ impl Leader {
         self.events.push(Event::LeaderLost(id));
     }
 
-    /// Names are looked up anew at each try: the leader may have moved.
+    /// Resolves host names on every attempt, because the leader may have moved.
     async fn connect(&self, id: DialId, leader: ServerId) -> io::Result<Stream> {
         let Some(member) = self.view.member(leader) else {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("no server.{} is configured", leader.0)));
@@ -181,7 +179,7 @@ impl Leader {
                 if left.is_zero() || !self.is_current(id) {
                     return Err(last.unwrap_or_else(|| io::ErrorKind::TimedOut.into()));
                 }
-                // An address that answers nothing leaves the others their share.
+                // An unresponsive address must leave time for the others.
                 let share = if member.addresses.len() > 1 { left.min(self.options.connect_timeout) } else { left };
                 match address::connect(&self.resolver, &address.quorum, share).await {
                     Ok(stream) => return Ok(stream),

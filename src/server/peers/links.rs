@@ -1,10 +1,11 @@
 //! The quorum port: the connections of learners to this server while it leads.
 //!
-//! The port is open only while the replica wants it, as in Apache's server: a learner that dials a server which does not lead is
-//! refused at once and looks again. What comes in goes to the replica as it came; what goes out waits in an [`Outbox`].
+//! The port is open only while the replica asks for it, as in Apache ZooKeeper. A server that is not leading refuses a
+//! learner at once, so the learner can look for a leader again. Incoming bytes go to the replica unchanged. Outgoing
+//! bytes wait in an [`Outbox`].
 //!
-//! After [`Links::close`] and [`Links::listen`]`(false)` nothing of those links is heard any more; a connection that ends otherwise is
-//! told as [`Event::LinkClosed`], once.
+//! After [`Links::close`] or [`Links::listen`]`(false)`, the affected links produce no more events. Any other
+//! disconnect is reported once, as [`Event::LinkClosed`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -32,7 +33,6 @@ const BACKLOG: u32 = 128;
 /// Between two attempts to open the port, and after a failed accept.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// See the file's page.
 pub(super) struct Links {
     options: Rc<PeerOptions>,
     view: Rc<View>,
@@ -44,7 +44,7 @@ pub(super) struct Links {
     next: Cell<u32>,
     /// Links with something to flush.
     dirty: RefCell<Vec<LinkId>>,
-    /// Told when the port is to be closed; one for each address while it is open.
+    /// Signals that close the port, one per open address.
     ports: RefCell<Vec<Rc<Signal>>>,
     is_open: Cell<bool>,
 }
@@ -143,7 +143,7 @@ impl Links {
         spawn_local(async move { links.read(id, stream).await });
     }
 
-    /// Hands over what a learner sends, at the replica's pace.
+    /// Forwards a learner's bytes at the replica's pace.
     async fn read(self: Rc<Self>, id: LinkId, stream: Rc<Stream>) {
         loop {
             let mut bytes = Vec::new();
@@ -165,7 +165,7 @@ impl Links {
         }
     }
 
-    /// A link ended without our asking.
+    /// Drops a link that the replica did not close, and reports it.
     pub(super) fn lost(&self, id: LinkId) {
         if let Some(link) = self.links.borrow_mut().remove(&id) {
             link.outbox.abandon();
@@ -173,10 +173,10 @@ impl Links {
         }
     }
 
-    /// Sends behind what was sent before, with the next flush.
+    /// Queues bytes for the next flush.
     pub(super) fn send(&self, id: LinkId, bytes: Vec<u8>) {
         let links = self.links.borrow();
-        // One that is gone has been told of, or is about to be.
+        // If the link is gone, the replica already knows or soon will.
         let Some(link) = links.get(&id) else { return };
         if link.outbox.push(bytes).is_err() {
             let (peer, max) = (link.stream.peer(), self.options.link_bytes_max);
@@ -188,7 +188,7 @@ impl Links {
         self.dirty.borrow_mut().push(id);
     }
 
-    /// Sends a stream behind what was sent before, with the next flush.
+    /// Queues a stream for the next flush.
     pub(super) fn send_stream(&self, id: LinkId, start: Start) {
         if let Some(link) = self.links.borrow().get(&id) {
             link.outbox.push_stream(start);
@@ -196,7 +196,7 @@ impl Links {
         }
     }
 
-    /// Tells when what was sent before has left.
+    /// Pushes an event once everything queued so far has been sent.
     pub(super) fn tell_when_sent(self: &Rc<Self>, id: LinkId) {
         if let Some(link) = self.links.borrow().get(&id) {
             let links = Rc::downgrade(self);
@@ -209,7 +209,7 @@ impl Links {
         }
     }
 
-    /// Ends a link behind what was sent.
+    /// Closes a link after sending its queue.
     pub(super) fn close(&self, id: LinkId) {
         if let Some(link) = self.links.borrow_mut().remove(&id) {
             link.outbox.end();
@@ -219,7 +219,7 @@ impl Links {
         }
     }
 
-    /// What was pushed leaves.
+    /// Sends the queued packets.
     pub(super) fn flush(&self) {
         let mut dirty = self.dirty.borrow_mut();
         dirty.sort_unstable();
@@ -232,7 +232,8 @@ impl Links {
         }
     }
 
-    /// Closes learners if more is queued for those of their rank than `strangers_max`, or for observers than one link may have.
+    /// Closes links whose rank exceeds its queue budget. Unknown servers share `strangers_max`, and observers share the
+    /// limit of one link.
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank, strangers_max: usize) {
         self.limit_ending(strangers_max);
         let observers_max = self.options.link_bytes_max;
@@ -254,7 +255,7 @@ impl Links {
         }
     }
 
-    /// Learners that connect again and again leave a queue behind each time.
+    /// Bounds the queues of closed links. A learner that keeps reconnecting leaves one behind each time.
     fn limit_ending(&self, bytes_max: usize) {
         let mut ending = self.ending.borrow_mut();
         ending.retain(|outbox| outbox.queue_bytes() > 0);

@@ -1,19 +1,18 @@
-//! What this server says to the others of its ensemble, and hears of them: all of it on the replica's executor, beside the shell
-//! that runs the replica.
+//! Networking between the servers of an ensemble. It all runs on the replica's executor, next to the replica's shell.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `votes` | the election port: votes, to and from everybody |
+//! | `votes` | the election port: exchanges votes with all servers |
 //! | `links` | the quorum port: learners, while this server leads |
-//! | `leader` | the connection to the leader, while another one leads |
-//! | `outbox` | what is to be sent over one connection |
-//! | `budget` | how much may be queued for learners together |
-//! | `events` | what came in and waits for the replica |
-//! | `address` | names and ports |
-//! | `view` | who the others are at present |
+//! | `leader` | the connection to the leader, while another server leads |
+//! | `outbox` | the send queue of one connection |
+//! | `budget` | shared limits for the send queues of learners |
+//! | `events` | incoming events that wait for the replica |
+//! | `address` | host names and ports |
+//! | `view` | the current members |
 //!
-//! Bytes go through as they are: the cores below cut and understand them. No read has a time limit here, either: who was silent for
-//! too long is for the replica to say, whose time is the same in the simulator.
+//! Bytes pass through unchanged; the protocol cores frame and decode them. Reads have no timeouts here. The replica
+//! detects silent peers, so that the simulator has the same timeouts.
 
 mod address;
 mod budget;
@@ -55,10 +54,10 @@ use votes::Votes;
 /// Between two attempts to open the election port.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the addresses of a member may take to look up while a learner with its number waits.
+/// Timeout for resolving a member's addresses while a learner with its id waits.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
-/// See the module's page.
+/// All connections to the other servers.
 pub(super) struct Peers {
     my_id: ServerId,
     view: Rc<View>,
@@ -71,7 +70,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// For the executor that this is called on, with the election port that [`open_election_port`] opened.
+    /// Starts on the current executor, with the listeners from [`open_election_port`].
     pub(super) fn start(options: PeerOptions, election_port: Vec<Listener>, log_folder: PathBuf) -> Self {
         let (options, view) = (Rc::new(options.clone()), Rc::new(View::new(&options)));
         let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
@@ -87,8 +86,8 @@ impl Peers {
         }
     }
 
-    /// [`Action::Configure`](crate::replica::Action::Configure), as far as the others are concerned. A quorum port at another
-    /// place is opened there when the replica next wants one: who moves does not lead on.
+    /// The network part of [`Action::Configure`](crate::replica::Action::Configure). A changed quorum port takes effect
+    /// when the replica next opens it, because a leader whose address changes steps down.
     pub(super) fn configure(&self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         self.view.configure(self.my_id, committed, last_seen);
         self.votes.configured();
@@ -99,7 +98,7 @@ impl Peers {
         self.events.poll_ready(cx)
     }
 
-    /// What happened since the last time.
+    /// Takes the events since the last call.
     pub(super) fn take(&self) -> VecDeque<Event> {
         self.events.take()
     }
@@ -168,7 +167,7 @@ impl Peers {
         self.leader.hang_up(dial);
     }
 
-    /// What was said in this turn leaves.
+    /// Sends the packets queued in this turn.
     pub(super) fn flush(&self) {
         self.links.flush();
         self.leader.flush();
@@ -180,8 +179,8 @@ impl Peers {
     }
 }
 
-/// Opens the election port, trying as often as the options say: in a container a server's own name may not be known yet. For a
-/// thread that may wait.
+/// Opens the election port, with the configured retries: in a container the server's own name may not resolve yet.
+/// Blocks the calling thread.
 pub(super) fn open_election_port(options: &PeerOptions) -> Result<Vec<Listener>, BindError> {
     address::election_binds(options, options.own.as_ref())
         .iter()

@@ -1,8 +1,8 @@
-//! What is to be sent over one connection, in order: packets, streams between them (snapshots and parts of the log), and the end behind all.
+//! The ordered send queue of one connection: packets, streams (snapshots and log ranges), and finally the close.
 //!
-//! What a turn brings is collected and leaves with one system call; only what the kernel does not take at once and
-//! streams need a task. The queue is bounded in bytes: a peer that takes less than it is sent is cut off, and synchronises again when it
-//! comes back, which costs it less than we would pay for its memory.
+//! A turn's packets are sent with one system call. Only streams and data that the kernel does not accept at once need a
+//! task. The queue is bounded in bytes. A peer that reads too slowly is disconnected and synchronizes again later,
+//! which is cheaper than buffering for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -23,13 +23,13 @@ const WRITE_BYTES: usize = 1 << 20;
 /// Packets up to this size are copied together; a larger one is a write of its own.
 const JOIN_BYTES_MAX: usize = 64 << 10;
 
-/// While a stream leaves, its progress is told so often at most.
+/// Minimum time between two progress reports of a stream.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
-/// A slow learner's progress is seen after so many bytes.
+/// Streams are written in chunks of this size, so that a slow learner's progress is visible.
 const PROGRESS_BYTES: usize = 256 << 10;
 
-/// How long the other end may take to take what was sent before the end.
+/// How long the peer of a closing connection may take to receive the remaining data.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// How often to ask whether a stream can be started.
@@ -38,21 +38,20 @@ const START_PAUSE: Duration = Duration::from_millis(50);
 enum Item {
     Bytes(Vec<u8>),
     Stream(Start),
-    /// To be called when everything before has left.
+    /// Called once all earlier items have been sent.
     Call(Box<dyn FnOnce()>),
     End,
 }
 
-/// See the file's page.
 pub(super) struct Outbox {
     stream: Rc<Stream>,
     queue: RefCell<VecDeque<Item>>,
     queue_bytes: Cell<usize>,
     queue_bytes_max: usize,
-    /// A task sends; it takes what comes behind.
+    /// A writer task is running and will also send later items.
     is_writing: Cell<bool>,
     is_ending: Cell<bool>,
-    /// Nothing leaves any more.
+    /// The socket is shut down.
     is_cut: Cell<bool>,
     ended: Signal,
     on_progress: RefCell<Option<Box<dyn Fn()>>>,
@@ -77,7 +76,8 @@ impl Outbox {
         })
     }
 
-    /// `tell` is called while streams leave: when the other end has taken more of one, but no more often than [`PROGRESS_PAUSE`].
+    /// Calls `tell` when the peer has received more of a stream, at most once per [`PROGRESS_PAUSE`], and at the
+    /// stream's end.
     pub(super) fn on_progress(&self, tell: impl Fn() + 'static) {
         self.on_progress.replace(Some(Box::new(tell)));
     }
@@ -108,14 +108,14 @@ impl Outbox {
         }
     }
 
-    /// Calls when everything that was pushed before has left.
+    /// Runs `call` once all earlier items have been sent.
     pub(super) fn push_call(&self, call: Box<dyn FnOnce()>) {
         if !self.is_ending.get() {
             self.queue.borrow_mut().push_back(Item::Call(call));
         }
     }
 
-    /// Ends the connection behind what was sent, or when the other end does not take it.
+    /// Closes the connection after sending the queue, or after `LINGER` if the peer does not read it.
     pub(super) fn end(self: &Rc<Self>) {
         if self.is_ending.replace(true) {
             return;
@@ -139,19 +139,19 @@ impl Outbox {
         self.stream.shutdown();
     }
 
-    /// Sends what was pushed: with one system call if the kernel takes it and nothing else is under way.
+    /// Sends the queue, with one system call if the kernel accepts it all and no writer task is running.
     pub(super) fn flush(self: &Rc<Self>) {
         if self.is_writing.get() || self.queue.borrow().is_empty() {
             return;
         }
-        // At most so often: what goes out of a turn must not keep the turn from ending.
+        // Limit the writes, so that a long queue cannot prolong the turn.
         for _ in 0..4 {
             let Some(bytes) = self.next_bytes() else { break };
             let written = match self.stream.try_write(&bytes) {
                 Ok(written) => written,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
                 Err(_) => {
-                    // The reader sees it, too, and tells.
+                    // The reader also sees the error and reports it.
                     self.cut();
                     return;
                 }
@@ -169,7 +169,8 @@ impl Outbox {
         }
     }
 
-    /// Bytes at the head of the queue, put together; `None` if something else is there. They still count.
+    /// Removes and joins the packets at the head of the queue; `None` if no packet is first. They still count in
+    /// `queue_bytes`.
     fn next_bytes(&self) -> Option<Vec<u8>> {
         let mut queue = self.queue.borrow_mut();
         let Some(Item::Bytes(bytes)) = queue.front_mut() else { return None };
@@ -218,14 +219,14 @@ impl Outbox {
 
     async fn write_stream(&self, mut start: Start, told: &mut Instant) -> io::Result<()> {
         let mut stream = loop {
-            // The others are not to wait for a connection that is over.
+            // A closed connection must not take a stream that others wait for.
             if self.is_cut.get() {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             match start() {
                 Ok(Some(stream)) => break stream,
                 Ok(None) => {
-                    // It is not the learner's fault.
+                    // Report progress, because the learner did not cause this delay.
                     self.tell_progress(told, false);
                     sleep(START_PAUSE).await;
                 }
@@ -249,7 +250,7 @@ impl Outbox {
                     self.tell_progress(told, false);
                 }
             }
-            // The kernel may have taken it at once: the votes and the other learners have their turn.
+            // The writes may not have blocked, so let votes and other learners run.
             yield_now().await;
         }
         Err(ErrorKind::ConnectionAborted.into())
@@ -265,7 +266,7 @@ impl Outbox {
         }
     }
 
-    /// The end, whatever it is that ended it: what is queued will not be sent. `is_writing` stays, so nothing else is.
+    /// Discards the queue and closes the connection. `is_writing` stays set, so nothing more is sent.
     fn give_up(&self) {
         self.queue.borrow_mut().clear();
         self.queue_bytes.set(0);

@@ -1,5 +1,4 @@
-//! Who the other servers are, as far as this one knows: by the configuration that holds, or by one that is proposed. Both
-//! change while it runs.
+//! The members of the committed configuration and of a proposed one. Both can change at run time.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -8,7 +7,6 @@ use super::PeerOptions;
 use crate::ids::ServerId;
 use crate::quorum::{Member, Membership};
 
-/// See the file's page.
 pub(super) struct View {
     known: RefCell<Known>,
 }
@@ -16,18 +14,17 @@ pub(super) struct View {
 struct Known {
     committed: Arc<Membership>,
     last_seen: Option<Arc<Membership>>,
-    /// This server as it was named last: one that was removed is still to be found.
+    /// This server's most recent entry. It is kept after removal, so that the server stays reachable.
     own: Option<Member>,
 }
 
 impl View {
-    /// What the server begins with.
     pub(super) fn new(options: &PeerOptions) -> Self {
         let (committed, last_seen) = (options.membership.clone(), options.last_seen.clone());
         Self { known: RefCell::new(Known { committed, last_seen, own: options.own.clone() }) }
     }
 
-    /// The configurations are these from now on.
+    /// Replaces both configurations.
     pub(super) fn configure(&self, my_id: ServerId, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         let mut known = self.known.borrow_mut();
         if let Some(own) = committed.members.get(&my_id) {
@@ -36,21 +33,21 @@ impl View {
         (known.committed, known.last_seen) = (committed, last_seen);
     }
 
-    /// A member; where the two configurations differ, as the one that holds says.
+    /// Looks up a member. The committed configuration takes precedence.
     pub(super) fn member(&self, id: ServerId) -> Option<Member> {
         let known = self.known.borrow();
         let newer = || known.last_seen.as_ref().and_then(|newer| newer.members.get(&id));
         known.committed.members.get(&id).or_else(newer).cloned()
     }
 
-    /// Whether one of the configurations names it.
+    /// Whether either configuration contains the server.
     pub(super) fn is_member(&self, id: ServerId) -> bool {
         let known = self.known.borrow();
         let is_in = |membership: &Arc<Membership>| membership.members.contains_key(&id);
         is_in(&known.committed) || known.last_seen.as_ref().is_some_and(is_in)
     }
 
-    /// All members of both.
+    /// The members of both configurations, possibly with duplicates.
     pub(super) fn members(&self) -> Vec<ServerId> {
         let known = self.known.borrow();
         let newer = known.last_seen.iter().flat_map(|newer| newer.members.keys());
@@ -84,7 +81,7 @@ mod tests {
         view.configure(ServerId(1), first, Some(members("server.2=x:1:2\nserver.3=c:1:2\nversion=5")));
         assert_eq!(view.member(ServerId(2)).unwrap().addresses[0].quorum.host, "b", "what holds counts first");
         assert!(view.is_member(ServerId(3)) && !view.is_member(ServerId(4)));
-        // Removed, it keeps its place; named elsewhere, it moves.
+        // A removed server keeps its address until a configuration gives it another.
         view.configure(ServerId(1), members("server.2=x:1:2\nserver.3=c:1:2\nversion=5"), None);
         assert_eq!(view.own().unwrap().addresses[0].quorum.host, "a");
         assert!(!view.is_member(ServerId(1)));

@@ -1,12 +1,12 @@
 //! The election port: one connection to each other member, over which votes go both ways (`QuorumCnxManager`).
 //!
-//! - Of two servers the one with the larger id makes the connection. The other one dials, too, but only to be dialled back.
-//! - The newest vote for a server replaces one that has not left yet; the last one that left is sent again over a new connection,
-//!   because nobody knows whether it arrived.
-//! - While a vote waits, its server is dialled again and again with a growing pause; what a server that was away hears first is
-//!   therefore never older than what we think now.
-//! - Everything is bounded, and what a peer sends costs what it sent: frames are at most 512 KiB, of a flood the newest
-//!   [`BURST_MAX`] of each read count, handshakes have [`HANDSHAKES_MAX`] places and a time limit.
+//! - The server with the larger id opens the connection. The other server dials only to be dialed back.
+//! - A new vote replaces an unsent one. The last sent vote is repeated on a new connection, because it may have been
+//!   lost.
+//! - While a vote is pending, its recipient is redialed with a growing pause. So a returning server always receives the
+//!   current vote first.
+//! - Everything is bounded, and the cost of a peer's input is proportional to its size. Frames are at most 512 KiB, and
+//!   only the newest [`BURST_MAX`] votes of each read count. Handshakes time out and are limited to [`HANDSHAKES_MAX`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -31,47 +31,47 @@ use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 use crate::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, HelloForm, put_frame, read_frame};
 
-/// Connections whose handshake has not come yet. One more ends the oldest: an honest one is done within a round trip.
+/// Maximum number of pending handshakes. A new one evicts the oldest, because a legitimate peer needs only one round
+/// trip.
 const HANDSHAKES_MAX: usize = 64;
 
-/// Servers that no configuration names, and that are told who leads: a server follows before it is added. One more ends the connection of
-/// the oldest.
+/// Maximum number of peers outside the configuration; a new one evicts the oldest. They need to learn the leader,
+/// because a server follows before it is added.
 const STRANGERS_MAX: usize = 16;
 
-/// Votes of one server that are looked at of all that one read brought; the newest count.
+/// Maximum number of votes processed per read. The newest are kept.
 const BURST_MAX: usize = 16;
 
-/// After a read that brought more, so long nothing is read.
+/// Pause after a read with more than `BURST_MAX` votes.
 const BURST_PAUSE: Duration = Duration::from_millis(10);
 
-/// Between two dials: the first pause, doubled up to the last.
+/// The pause between dials starts at `PAUSE_MIN` and doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Having dialled a server that dials back, so long it is left alone: the next dial would end the connection it makes.
+/// How long to wait for a server to dial back. Dialing it again would close the connection that it opens.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Dials of one server at once: one, and one more when it shows that it can be reached while the first still waits.
+/// Concurrent dials per server. The second starts if the server proves reachable while the first is pending.
 const DIALS_MAX: usize = 2;
 
 /// Connections to the election port that may wait to be accepted.
 pub(super) const BACKLOG: u32 = 128;
 
-/// Between two attempts to open the election port at another place.
+/// Delay between attempts to open the election port at a new address.
 const PORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// After a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// See the file's page.
 pub(super) struct Votes {
     options: Rc<PeerOptions>,
     view: Rc<View>,
     resolver: Rc<Resolver>,
     events: Rc<Events>,
-    /// What is open.
+    /// The open ports.
     ports: RefCell<Vec<Port>>,
-    /// Where it is to be found. What is open there follows.
+    /// The configured addresses. `ports` catches up with them asynchronously.
     binds: RefCell<Vec<Bind>>,
     peers: RefCell<BTreeMap<ServerId, Peer>>,
     /// Connections without a handshake, oldest first, by number.
@@ -81,25 +81,25 @@ pub(super) struct Votes {
 
 struct Port {
     address: SocketAddr,
-    /// Told when it is to be closed.
+    /// Set to close the port.
     close: Rc<Signal>,
 }
 
 #[derive(Default)]
 struct Peer {
-    /// The newest vote, until it leaves.
+    /// The newest vote, until it is sent.
     unsent: Option<Arc<[u8]>>,
     last_sent: Option<Arc<[u8]>>,
     connection: Option<Rc<Connection>>,
     /// The task that dials, if there is one.
     dialler: Option<Rc<Signal>>,
-    /// Held by each dial that goes on, which says when it ends. Not a number that they count down: a server may be removed and
-    /// added again, and the dials of before must not count in its new entry.
+    /// Each running dial holds a reference and sets the signal when it ends. A counter would not work: if a server is
+    /// removed and added again, its old dials must not count in its new entry.
     dials: Rc<Signal>,
-    /// Where it says that it can be reached, which counts where the configuration's address does not answer.
+    /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// Of a server that no configuration names: the number of the connection with which it came.
+    /// For a server outside the configuration: the connection counter when it arrived.
     came: u64,
 }
 
@@ -114,16 +114,16 @@ struct Connection {
     to_send: Signal,
 }
 
-/// What became of a dial.
+/// The result of a successful dial.
 enum Dialled {
-    /// The connection stands.
+    /// The connection is established.
     Connected,
     /// The other server dials back.
     Announced,
 }
 
 impl Votes {
-    /// Takes votes at these ports from now on.
+    /// Starts accepting election connections from `listeners`.
     pub(super) fn start(
         options: Rc<PeerOptions>,
         view: Rc<View>,
@@ -149,7 +149,7 @@ impl Votes {
         votes
     }
 
-    /// Takes votes at these ports, too.
+    /// Adds listeners.
     fn open(self: &Rc<Self>, listeners: Vec<Listener>) {
         for listener in listeners {
             let (votes, close) = (self.clone(), Rc::new(Signal::default()));
@@ -158,7 +158,7 @@ impl Votes {
         }
     }
 
-    /// Other servers are members from now on: those that join have their places, those that leave are strangers.
+    /// Applies a membership change. New members get an entry, and removed members are treated as unknown servers.
     pub(super) fn configured(self: &Rc<Self>) {
         let mut peers = self.peers.borrow_mut();
         for id in self.view.members().into_iter().filter(|id| *id != self.options.my_id) {
@@ -168,7 +168,7 @@ impl Votes {
             if self.view.is_member(*id) {
                 return true;
             }
-            // While it is connected it may ask who leads; nobody dials it any more.
+            // A removed server may ask for the leader while it is connected, but it is no longer dialed.
             (peer.unsent, peer.last_sent) = (None, None);
             peer.connection.is_some()
         });
@@ -181,13 +181,13 @@ impl Votes {
         }
     }
 
-    /// This server is to be found at other election ports: those before are open until all of these are.
+    /// Moves the election ports. The old ports stay open until all new ones are open.
     async fn open_elsewhere(self: Rc<Self>, binds: Vec<Bind>) {
         let mut is_told = false;
         loop {
             let found = self.find_ports(&binds).await;
             if *self.binds.borrow() != binds {
-                // Configured again meanwhile: another task's.
+                // A newer configuration has started its own task.
                 return;
             }
             match found {
@@ -212,7 +212,8 @@ impl Votes {
         }
     }
 
-    /// Which of the open ports are among these, and new ones for the others. One that is open cannot be opened once more.
+    /// Returns the addresses in `binds` that are already open and cannot be bound again, and new listeners for the
+    /// rest.
     async fn find_ports(&self, binds: &[Bind]) -> io::Result<(Vec<SocketAddr>, Vec<Listener>)> {
         let (mut kept, mut listeners) = (Vec::new(), Vec::new());
         for bind in binds {
@@ -226,10 +227,10 @@ impl Votes {
         Ok((kept, listeners))
     }
 
-    /// Sends a vote: what has not left yet is replaced.
+    /// Sends a vote, replacing any unsent one.
     pub(super) fn notify(self: &Rc<Self>, to: ServerId, bytes: Arc<[u8]>) {
         let mut peers = self.peers.borrow_mut();
-        // A stranger that is gone has no place any more, and cannot be dialled.
+        // A disconnected server outside the configuration has no entry and cannot be dialed.
         let Some(peer) = peers.get_mut(&to) else { return };
         peer.unsent = Some(bytes);
         match &peer.connection {
@@ -255,7 +256,7 @@ impl Votes {
         loop {
             let (dials, may_dial) = {
                 let mut peers = self.peers.borrow_mut();
-                // A server that was removed and added again is another task's.
+                // If the server was removed and added again, another task dials it.
                 let Some(peer) = peers.get_mut(&to).filter(|peer| peer.is_dialled_by(&hurry)) else { return };
                 if peer.connection.is_some() || peer.unsent.is_none() {
                     peer.dialler = None;
@@ -289,7 +290,7 @@ impl Votes {
                 continue;
             }
             if !self.peers.borrow().get(&to).is_some_and(|peer| peer.is_dialled_by(&hurry)) {
-                // What became of the dial says nothing about the server as it is configured now.
+                // The result of the dial does not apply to the server's new entry.
                 return;
             }
             let left_alone = match outcome.borrow_mut().take() {
@@ -298,7 +299,7 @@ impl Votes {
                 Some(Err(error)) => {
                     self.tell_unreachable(to, &error);
                     if !self.is_member(to) {
-                        // Its place is for one that can be reached.
+                        // Free the entry for a reachable server.
                         self.peers.borrow_mut().remove(&to);
                         return;
                     }
@@ -311,7 +312,7 @@ impl Votes {
         }
     }
 
-    /// The replica is told of each dial in vain, the operator once for each time that a server cannot be reached.
+    /// Reports every failed dial to the replica, but logs it at info level only once per outage.
     fn tell_unreachable(&self, to: ServerId, error: &io::Error) {
         if self.is_member(to) {
             self.events.push(Event::PeerLost(to));
@@ -350,7 +351,7 @@ impl Votes {
         Err(last)
     }
 
-    /// Says who we are; keeps the connection if it is ours to make.
+    /// Sends the handshake. Keeps the connection if this server has the larger id.
     async fn introduce(self: &Rc<Self>, to: ServerId, stream: Stream) -> io::Result<Dialled> {
         let mut hello = Vec::new();
         self.options.hello(self.view.own().as_ref()).encode(&mut hello);
@@ -408,7 +409,7 @@ impl Votes {
         });
     }
 
-    /// A server has said who it is; `rest` came behind.
+    /// Handles a peer's handshake. `rest` holds the bytes received after it.
     fn introduced(self: &Rc<Self>, hello: Hello, stream: Stream, rest: Vec<u8>) {
         let (from, my_id) = (hello.server, self.options.my_id);
         if from == my_id {
@@ -426,7 +427,7 @@ impl Votes {
             self.connected(from, stream, rest);
             return;
         }
-        // It may have lost a connection that we still hold for good, so that one ends, and we make another.
+        // The peer may have lost a connection that still looks alive here. Close it and dial back.
         drop(stream);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(from).or_default();
@@ -439,7 +440,7 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // Nothing to tell it: the connection is for its votes.
+            // There is no vote to send, but the peer needs the connection for its own votes.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {
@@ -448,7 +449,8 @@ impl Votes {
         }
     }
 
-    /// Gives a server its place, if need be that of the oldest server that no configuration names. False if no server has this number.
+    /// Ensures that the server has an entry, evicting the oldest server outside the configuration if necessary. Returns
+    /// false for an invalid id.
     fn make_place(&self, id: ServerId) -> bool {
         let mut peers = self.peers.borrow_mut();
         if peers.contains_key(&id) {
@@ -470,7 +472,7 @@ impl Votes {
         true
     }
 
-    /// The connection with a server stands; an older one ends.
+    /// Registers an established connection and closes the previous one.
     fn connected(self: &Rc<Self>, id: ServerId, stream: Stream, rest: Vec<u8>) {
         stream.watch_peer(self.options.connect_timeout.max(Duration::from_secs(2)));
         tracing::debug!(server = id.0, peer = %stream.peer(), "election connection established");
@@ -487,7 +489,7 @@ impl Votes {
                 peer.unsent = peer.last_sent.clone();
             }
             if let Some(hurry) = &peer.dialler {
-                // It sees that there is nothing more to do.
+                // Wake the dialing task so that it exits.
                 hurry.set();
             }
         }
@@ -561,7 +563,7 @@ impl Votes {
         }
     }
 
-    /// Tells the replica the newest votes in `bytes`; how many there were.
+    /// Passes the newest votes in `bytes` to the replica. Returns the number of votes, including skipped ones.
     async fn hand_over(&self, id: ServerId, bytes: &mut Vec<u8>) -> Result<usize, ElectionDecodeError> {
         let mut newest = VecDeque::new();
         let (mut taken, mut count) = (0, 0);
@@ -581,7 +583,7 @@ impl Votes {
         Ok(count)
     }
 
-    /// A connection is over. Unless it was replaced, its server is dialled: what left last may not have arrived.
+    /// Handles a closed connection. Redials unless it was replaced, because the last vote may have been lost.
     fn ended(self: &Rc<Self>, id: ServerId, connection: &Rc<Connection>, error: Option<&io::Error>) {
         connection.stream.shutdown();
         if !self.is_current(id, connection) {
@@ -607,7 +609,7 @@ impl Votes {
     }
 }
 
-/// Reads until the handshake is whole; what came behind it stays in `bytes`.
+/// Reads a complete handshake. Later bytes stay in `bytes`.
 async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
     loop {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
@@ -622,14 +624,13 @@ async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
 }
 
 impl PeerOptions {
-    /// How this server introduces itself. All its addresses are named only where every server understands that
-    /// (ZOOKEEPER-3720).
+    /// This server's handshake. It lists all addresses only if every server supports that (ZOOKEEPER-3720).
     fn hello(&self, own: Option<&Member>) -> Hello {
         let addresses = own.into_iter().flat_map(|member| &member.addresses);
         let mut room = HELLO_ADDRESSES_MAX;
         let fitting =
             addresses.map(|address| (address.election.java_host(), address.election.port)).take_while(|(host, _)| {
-                // Brackets, colon, port and the bar behind.
+                // Brackets, colon, port and separator.
                 room = room.saturating_sub(host.len() + 9);
                 room > 0
             });

@@ -1,19 +1,19 @@
-//! Requests that wait in a connection's buffer, looked through before they are answered.
+//! Prefetches the znodes of the requests in a connection's buffer.
 //!
-//! A client that sends many requests at once has their paths here at once, too: the tree can look for all of them together
-//! ([`View::look_ahead`]), which takes little more than to look for one where it is larger than the caches.
+//! When a client pipelines requests, the tree can look up all their paths together ([`View::look_ahead`]). If the tree
+//! exceeds the CPU caches, that takes little longer than one lookup.
 
 use crate::tree::{AHEAD_MAX, View};
 use crate::wire::jute::Reader;
 
-/// Znodes from which on it is worth it: reads from 30 thousand are 1.1 x as many, from a million 1.6 x, from 5 million twice. Below, they are in
-/// the caches.
+/// Smaller trees fit in the caches. Prefetching multiplies read throughput by 1.1 with 30,000 znodes, by 1.6 with a
+/// million, and by 2 with 5 million.
 const ZNODES_MIN: usize = 20_000;
-/// Longer ones are not worth their hash, and are most likely none.
+/// Longer strings are not worth hashing and are probably not paths.
 const PATH_LEN_MAX: usize = 1024;
 
-/// Looks for the znodes of the requests at the beginning of `bytes`, as far as these are whole frames and more than one; how many bytes of
-/// them it went through, 0 in a tree that is too small for it.
+/// Prefetches for the complete frames at the start of `bytes`, if there are at least two. Returns the number of bytes
+/// scanned, or 0 if the tree is too small.
 pub(super) fn look_ahead(view: &View, bytes: &[u8]) -> usize {
     if view.node_count() < ZNODES_MIN {
         return 0;
@@ -34,8 +34,8 @@ pub(super) fn look_ahead(view: &View, bytes: &[u8]) -> usize {
     taken
 }
 
-/// What would be the path of the request at the beginning of `bytes`, and the length of its frame. Nearly all requests begin
-/// with one; what others begin with names no znode.
+/// Returns the presumed path and the frame length of the first request. Nearly all requests begin with a path. For the
+/// others, the result matches no znode.
 fn first_path(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let mut reader = Reader::new(bytes);
     let len = usize::try_from(reader.i32().ok()?).ok()?;

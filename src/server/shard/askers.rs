@@ -1,28 +1,27 @@
-//! Who waits for the answers to four-letter words that take some work.
+//! Connections that wait for the output of expensive four-letter commands.
 //!
-//! Such an answer can take milliseconds, and many may ask for it at once. So each word is worked on once at a time. Those who ask meanwhile
-//! share the next answer. It is begun after they have asked, so it shows nothing that is older than their questions.
+//! Such a command can take milliseconds, and many clients may send it at once. So each command has at most one run in
+//! progress. Requests that arrive during a run share the next run, so the output is never older than the request.
 
 use std::collections::BTreeMap;
 
 use crate::admin::Word;
 use crate::replica::message::ConnectionId;
 
-/// Who may wait at once on one shard. More are turned away.
+/// Maximum number of waiting connections per shard. Further ones are rejected.
 const ASKERS_MAX: usize = 64;
 
-/// See the file's page.
 #[derive(Debug, Default)]
 pub(super) struct Askers {
-    /// The answers that are worked on, by ticket. Nobody may wait for one any more.
+    /// Runs in progress, by ticket. A run may have no connections left.
     begun: BTreeMap<u32, (Word, Vec<ConnectionId>)>,
-    /// Who waits for the next answer.
+    /// Connections that wait for the next run.
     waiting: Vec<(Word, ConnectionId)>,
     next_ticket: u32,
 }
 
 impl Askers {
-    /// Somebody asks. False if too many wait already.
+    /// Registers a request. Returns false if too many are waiting.
     pub(super) fn add(&mut self, word: Word, connection: ConnectionId) -> bool {
         let begun: usize = self.begun.values().map(|(_, askers)| askers.len()).sum();
         let has_room = begun + self.waiting.len() < ASKERS_MAX;
@@ -32,7 +31,8 @@ impl Askers {
         has_room
     }
 
-    /// Begins an answer for all who wait for this word; its ticket. None if nobody waits, or if an answer is worked on.
+    /// Starts a run for all connections that wait for this command, and returns its ticket. Returns `None` if none
+    /// waits or a run is in progress.
     pub(super) fn begin(&mut self, word: Word) -> Option<u32> {
         if self.begun.values().any(|(begun, _)| *begun == word) {
             return None;
@@ -49,17 +49,17 @@ impl Askers {
         Some(ticket)
     }
 
-    /// The word that is worked on under this ticket.
+    /// The command that runs under this ticket.
     pub(super) fn word(&self, ticket: u32) -> Option<Word> {
         self.begun.get(&ticket).map(|(word, _)| *word)
     }
 
-    /// An answer is there: its word, and who gets it.
+    /// Completes a run. Returns its command and its recipients.
     pub(super) fn end(&mut self, ticket: u32) -> Option<(Word, Vec<ConnectionId>)> {
         self.begun.remove(&ticket)
     }
 
-    /// A connection has ended. What was begun for it goes on: whoever asks and leaves, again and again, has no more done than others.
+    /// Removes a closed connection. Its run continues, so a client cannot cause extra runs by reconnecting repeatedly.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.retain(|(_, asker)| *asker != connection);
         self.begun.values_mut().for_each(|(_, askers)| askers.retain(|asker| *asker != connection));

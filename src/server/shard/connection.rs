@@ -1,23 +1,24 @@
-//! A client's connection as its shard keeps it: where it stands, what it still has to be told, and in what order.
+//! The state of a client connection: its stage, its pending requests and its unsent responses.
 //!
-//! **Order.** A session's requests are answered in the order in which they came. A read with nothing before it is answered at
-//! once; behind a write that waits for the disk it waits in [`Connection::queue`], and runs when that write's answer is out,
-//! against the version that holds the write.
+//! **Order.** A session's requests are answered in arrival order. A read is answered at once if no request is pending.
+//! After a pending write it waits in [`Connection::queue`]. It runs once the write is answered, against the version
+//! that contains the write.
 //!
-//! A read that may take long does not: its connection is not read from until the writes are answered, and then it has its turn.
+//! A potentially long read is not queued. The shard stops reading from the connection until the writes are answered,
+//! and then runs the read.
 //!
-//! **Bounds.** A connection that has [`QUEUE_MAX`] requests of [`QUEUE_PAUSE_BYTES`] waiting, or [`WAITING_READS_MAX`] reads among
-//! them, is not read from until that changes. At
-//! [`OUT_MAX_BYTES`], which only watch events and the answers of reads that waited together can bring about, it is closed.
+//! **Bounds.** The shard stops reading from a connection while its queue holds [`QUEUE_MAX`] requests,
+//! [`QUEUE_PAUSE_BYTES`] or [`WAITING_READS_MAX`] reads. It closes the connection at [`OUT_MAX_BYTES`] of output. Only
+//! watch events and the responses to queued reads can reach that limit.
 //!
-//! **Slow readers.** A client may send many requests before it takes the first answer, and it pings while it takes answers slowly.
-//! With [`OUT_PAUSE_BYTES`] of answers that the client has not taken, its requests are no longer executed, but they are still read, up
-//! to [`READ_AHEAD_MAX`]. A client that sends even more gets up to [`OUT_AHEAD_BYTES`] of answers prepared. Beyond that, requests
-//! stay in the socket, and each that arrives there still counts as a sign of life.
+//! **Slow readers.** A client may send many requests before it reads the first response, and it pings while it reads
+//! slowly. At [`OUT_PAUSE_BYTES`] of unsent responses, its requests are no longer executed but are still read, up to
+//! [`READ_AHEAD_MAX`]. If it sends even more, up to [`OUT_AHEAD_BYTES`] of responses are prepared. Further requests
+//! stay in the socket, where their arrival still counts as a heartbeat.
 //!
-//! All connections of a shard together are bounded by its [`Load`]: with too much waiting for the disk, who wants to add to it is
-//! not read from until there is less (reads with nothing before them go on); with too many answers that clients do not take,
-//! the connection that holds the most of them is closed.
+//! The [`Load`] bounds all connections of a shard together. If too many requests wait for the disk, the shard stops
+//! reading from connections that would add more. Reads that need not queue continue. If too many responses are unsent,
+//! the connection with the largest backlog is closed.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -40,56 +41,54 @@ use crate::wire::op::OpCode;
 use super::identities::Identities;
 use super::secure::Secured;
 
-/// Requests that may wait on one connection; beyond it the connection is not read from.
+/// Reading from a connection pauses at this many pending requests.
 const QUEUE_MAX: usize = 4096;
 
-/// Room for waiting requests that a connection may keep while none waits.
+/// Capacity that an empty request queue may keep.
 const QUEUE_KEEP: usize = 64;
 
-/// Room for answers that a connection may keep while there are none.
+/// Capacity that an empty output buffer may keep.
 const OUT_KEEP_BYTES: usize = 4096;
 
-/// Room for answers that is kept from one turn to the next: a pipelining client fills as much again at once.
+/// Output capacity that is kept between turns, because a pipelining client refills it at once.
 pub(super) const OUT_REUSE_BYTES: usize = 64 << 10;
-/// Bytes of requests that wait on one connection at which it is not read from: what its writes hold on their way to the log,
-/// and its reads behind them.
+/// Reading from a connection pauses at this many bytes of pending writes and queued reads.
 pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
-/// Reads that may wait behind writes on one connection; beyond it the connection is not read from. All of them are answered
-/// as soon as the write is, whether the client takes the answers or not, and each answer can be a znode's largest. Those that may take
-/// long ([`read::is_long`]) are none of them: see [`Connection::waits_with_long_read`].
+/// Reading from a connection pauses at this many queued reads. They are all answered when the write completes, even if
+/// the client does not read, and each response can hold a maximum-size znode. Long reads ([`read::is_long`]) are never
+/// queued: see [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
 
-/// Bytes of answers waiting for the client at which its requests are no longer executed.
+/// A connection's requests are not executed while this many response bytes are unsent.
 pub(super) const OUT_PAUSE_BYTES: usize = 1 << 20;
 
-/// The same for a client that has also sent [`READ_AHEAD_MAX`] of requests. It probably sends all of its requests before it
-/// takes an answer: without this, both sides would wait for each other.
+/// The higher limit for a client that has also sent [`READ_AHEAD_MAX`] of requests. It probably sends all its requests
+/// before it reads a response, so the lower limit would cause a deadlock.
 pub(super) const OUT_AHEAD_BYTES: usize = 16 << 20;
 
 /// Bytes of requests that are read while answers wait for the client.
 pub(super) const READ_AHEAD_MAX: usize = 8 << 20;
 
-/// Bytes of answers and events waiting for the client at which its connection is closed. Above the largest answer, so that one
-/// answer alone never closes it.
+/// A connection is closed beyond this many bytes of unsent responses and events. No single response is this large.
 pub(super) const OUT_MAX_BYTES: usize = 256 << 20;
 
-/// Where a connection stands.
+/// The life cycle of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
-    /// Nothing has come yet: a handshake or a four-letter word.
+    /// Waiting for a handshake or a four-letter command.
     New,
-    /// A four-letter word waits for its answer; nothing more is read.
+    /// A four-letter command is running. Nothing more is read.
     Word,
-    /// The handshake is on its way; nothing more is read until it is answered.
+    /// The replica is processing the handshake. Nothing is read until it responds.
     Connecting,
-    /// A session.
+    /// The session is established.
     Open,
     /// Its session has moved to another server at this instant ([`ToShard::Left`](crate::replica::message::ToShard::Left)).
     Left(Instant),
-    /// No more requests are executed. The connection ends when those before are answered.
+    /// No more requests are executed. The connection closes once the pending ones are answered.
     Finishing,
-    /// What is in `out` is still sent, then the connection is closed; nothing more is read.
+    /// The connection closes once `out` is sent. Nothing more is read.
     Ending,
 }
 
@@ -98,31 +97,23 @@ pub(super) enum Stage {
 pub(super) enum Queued {
     /// A write, or a sync, on its way through the replica.
     Write {
-        /// The client's number for it.
         xid: Xid,
-        /// What it asks for.
         op: OpCode,
         /// Bytes of its body, and of the identities that go with it.
         len: usize,
-        /// When it came.
         received: Instant,
     },
     /// A request that waits for the writes before it.
     Read {
-        /// The client's number for it.
         xid: Xid,
-        /// What it asks for.
         op: OpCode,
-        /// Its body.
         body: Box<[u8]>,
-        /// When it came.
         received: Instant,
     },
-    /// An answer that is ready and waits for those before it.
+    /// A finished response that waits for earlier requests.
     Answer {
-        /// All of it.
         frame: Box<[u8]>,
-        /// Whether the connection ends with it.
+        /// Whether the connection closes after this response.
         is_last: bool,
     },
 }
@@ -136,7 +127,7 @@ impl Queued {
         }
     }
 
-    /// Whether it waits for the replica, and not only for those before it.
+    /// Whether the request waits for the replica, not just for earlier requests.
     pub(super) fn is_write(&self) -> bool {
         matches!(self, Self::Write { .. })
     }
@@ -162,7 +153,7 @@ pub(super) struct ConnectionStats {
 }
 
 impl ConnectionStats {
-    /// Counts an answer. How long it took is added when it is given to the socket.
+    /// Counts a response. Its latency is recorded later, when it is written to the socket.
     pub(super) fn answered(&mut self, op: OpCode, xid: Xid, zxid: Zxid, now: Instant) {
         self.answered += 1;
         self.last_op = Some(op);
@@ -172,21 +163,21 @@ impl ConnectionStats {
     }
 }
 
-/// What all connections of a shard hold together, in bytes.
+/// Bytes buffered by all connections of a shard.
 #[derive(Debug)]
 pub(super) struct Load {
     /// Bodies of requests that are not answered yet.
     pub(super) queued: Cell<usize>,
-    /// Answers and events that clients have not taken, and requests that were read while these waited.
+    /// Unsent responses and events, and the requests that were read ahead meanwhile.
     pub(super) held: Cell<usize>,
     held_max: usize,
-    /// What the clients of all shards have not taken, and how much that may be.
+    /// The sum of `held` over all shards, and its limit.
     held_by_all: Arc<AtomicUsize>,
     held_by_all_max: usize,
 }
 
 impl Load {
-    /// Of one of so many shards. `held_max` is its part of what may be held.
+    /// `held_max` is this shard's share of the server's limit.
     pub(super) fn new(held_max: usize, shards: usize, held_by_all: Arc<AtomicUsize>) -> Self {
         let held_by_all_max = held_max.saturating_mul(shards);
         Self { queued: Cell::new(0), held: Cell::new(0), held_max, held_by_all, held_by_all_max }
@@ -219,39 +210,40 @@ pub(super) struct Connection {
     pub(super) stage: Stage,
     pub(super) session: SessionId,
     pub(super) timeout_ms: i32,
-    /// Whether the client sent the read-only byte, and so gets one back.
+    /// Whether the client sent the read-only byte. If so, the response includes one.
     pub(super) has_read_only: bool,
     pub(super) identities: Identities,
     /// Its SASL exchange, once it has begun.
     pub(super) sasl: Option<Box<DigestMd5>>,
-    /// Its TLS, if it is secured.
+    /// `None` for a plaintext connection.
     pub(super) tls: Option<Box<Secured>>,
     /// See [`Connection::queue`].
     queue: VecDeque<Queued>,
-    /// Bytes of their bodies.
+    /// Total size of the requests in `queue`.
     queue_bytes: usize,
-    /// How many of them are reads.
+    /// Number of reads in `queue`.
     waiting_reads: usize,
-    /// What it is part of.
+    /// The shard's totals.
     load: Rc<Load>,
     /// Not answered until the lease is renewed.
     pub(super) is_held: bool,
-    /// Not read from because the shard as a whole has too much that waits.
+    /// Reading is paused because of a limit of the whole shard.
     pub(super) waits_for_room: bool,
-    /// What it has sent next is a read that may take long. While it has writes under way it is not read from any further: answered as soon
-    /// as they are, together with those of others, such reads would keep the shard from everybody; so they have their turn as others do.
+    /// The next request is a potentially long read, so reading pauses while writes are pending. Queued reads of all
+    /// connections run together when a batch is published, and long ones would block the shard. This read runs in a
+    /// normal turn instead.
     pub(super) waits_with_long_read: bool,
     /// Its part of [`Load::held`].
     held: usize,
     /// Bytes of answers that the writer task has taken.
     pub(super) in_writer: usize,
-    /// Bytes of requests that wait because the client does not take its answers.
+    /// Bytes of requests that wait because the client does not read its responses.
     read_ahead: usize,
-    /// Bytes in the socket's receive buffer at the last look: see [`Connection::has_unread_news`].
+    /// Bytes in the socket's receive buffer at the last check: see [`Connection::has_unread_news`].
     unread: usize,
     /// Frames to send.
     pub(super) out: Vec<u8>,
-    /// A writer task waits until the client takes more; it will send what is in `out`.
+    /// A writer task is waiting for the socket and will send `out`.
     pub(super) is_writing: bool,
     /// The reader task, if it waits for the queue or `out` to become shorter, or for the handshake.
     pub(super) reader: Option<Waker>,
@@ -259,9 +251,9 @@ pub(super) struct Connection {
     pub(super) is_dirty: bool,
     /// When its answers were last given to the socket.
     pub(super) given: Instant,
-    /// When the session was asked for that is on its way; `None` for one that is to go on.
+    /// When the pending new session was requested; `None` if a session is being resumed.
     pub(super) session_asked: Option<Instant>,
-    /// When the client was last heard, and when the replica was last told so.
+    /// The client's last activity, and the last activity that was reported to the replica.
     pub(super) heard: Instant,
     pub(super) heard_told: Instant,
     pub(super) since: WallTime,
@@ -321,13 +313,13 @@ impl Connection {
                     || self.waits_for_client()
                     || matches!(self.queue.back(), Some(Queued::Answer { is_last: true, .. }))
             }
-            // With nothing left to answer, the reader ends it.
+            // Once the queue is empty, the reader closes the connection.
             Stage::Finishing => !self.queue.is_empty(),
             Stage::Word | Stage::Connecting | Stage::Ending => true,
         }
     }
 
-    /// Whether so much of it waits for the disk that no more is read.
+    /// Whether reading is paused because too many requests wait for the disk.
     pub(super) fn waits_for_disk(&self) -> bool {
         self.waits_for_room
             || self.waits_with_long_read && !self.queue.is_empty()
@@ -351,7 +343,7 @@ impl Connection {
             && self.load.allows_reading_ahead()
     }
 
-    /// So many bytes of requests wait for the client to take answers.
+    /// Records how many request bytes wait for the client to read its responses.
     pub(super) fn set_read_ahead(&mut self, len: usize) {
         if self.read_ahead != len {
             self.read_ahead = len;
@@ -365,7 +357,7 @@ impl Connection {
         self.unread != before
     }
 
-    /// The sign of life that the replica has not been told of; afterwards it has.
+    /// Returns the heartbeat that the replica has not received yet, and marks it as reported.
     pub(super) fn unheard(&mut self) -> Option<ShardItem> {
         let is_new = self.session != SessionId::NONE && self.heard > self.heard_told;
         self.heard_told = self.heard;
@@ -377,7 +369,7 @@ impl Connection {
         &self.queue
     }
 
-    /// One more request that is not answered yet.
+    /// Appends a pending request.
     ///
     /// # Panics
     /// If it is a read that may take long: [`Connection::waits_with_long_read`].
@@ -390,7 +382,7 @@ impl Connection {
         self.queue.push_back(request);
     }
 
-    /// The first of them, to be answered now.
+    /// Removes the oldest pending request.
     pub(super) fn dequeue(&mut self) -> Option<Queued> {
         let request = self.queue.pop_front()?;
         self.queue_bytes -= request.len();
@@ -399,7 +391,7 @@ impl Connection {
         Some(request)
     }
 
-    /// Whether the first of them need not wait any more, now that a write before it is answered.
+    /// Whether the oldest pending request can be answered without waiting for the replica.
     pub(super) fn is_ready_next(&self) -> bool {
         self.queue.front().is_some_and(|request| !request.is_write())
     }
@@ -409,7 +401,7 @@ impl Connection {
         self.enqueue(Queued::Write { xid, op, len: body_len + self.identities.bytes(), received });
     }
 
-    /// What the socket gets next: the answers themselves, or records of theirs.
+    /// The next bytes for the socket: plaintext responses or TLS records.
     pub(super) fn unsent(&mut self) -> &mut Vec<u8> {
         match &mut self.tls {
             None => &mut self.out,
@@ -429,7 +421,7 @@ impl Connection {
         }
     }
 
-    /// Books what its client has not taken; how much that is.
+    /// Updates the shard's load with this connection's backlog, and returns the backlog in bytes.
     pub(super) fn book_held(&mut self) -> usize {
         let now = self.out.len() + self.in_writer + self.read_ahead;
         if now != self.held {
@@ -439,7 +431,7 @@ impl Connection {
         now
     }
 
-    /// Gives back what a burst has left allocated.
+    /// Frees the capacity left over from a burst.
     pub(super) fn trim(&mut self) {
         if self.queue.is_empty() && self.queue.capacity() > QUEUE_KEEP {
             self.queue = VecDeque::new();
@@ -449,15 +441,15 @@ impl Connection {
         }
     }
 
-    /// Closes without another word.
+    /// Closes the connection and discards unsent data.
     pub(super) fn give_up(&mut self) {
         self.stage = Stage::Ending;
         self.out = Vec::new();
         if let Some(tls) = &mut self.tls {
             tls.forget();
         }
-        // Its writer lets go of the rest as soon as it runs, for the socket takes nothing more. Were it counted until then, others
-        // would be closed in its place.
+        // The writer drops its data as soon as it runs, because the socket is shut down. Counting that data until then
+        // would close other connections needlessly.
         self.in_writer = 0;
         self.read_ahead = 0;
         self.book_held();

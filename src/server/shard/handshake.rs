@@ -1,4 +1,4 @@
-//! The first bytes of a connection: a handshake, a four-letter word, or neither.
+//! The session handshake at the start of a connection.
 
 use crate::admin::figures::Counter;
 use crate::ids::SessionId;
@@ -14,7 +14,7 @@ use super::serve::Flow;
 use crate::server::options::ShardOptions;
 
 impl State {
-    /// The handshake's frame.
+    /// Handles the connect request.
     pub(super) fn handshake(&mut self, options: &ShardOptions, slot: u32, frame: &[u8], now: Instant) -> Flow {
         let serves = self.serves(options);
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
@@ -57,7 +57,7 @@ impl State {
         password: Password,
         now: Instant,
     ) {
-        // One that was displaced or given up in the meantime stays ended.
+        // A connection that was displaced or closed meanwhile stays closed.
         let Some(connection) = self.connection(id).filter(|connection| connection.stage == Stage::Connecting) else {
             return;
         };
@@ -75,7 +75,7 @@ impl State {
         }
     }
 
-    /// The replica knows no such session, or the password is wrong: said with a timeout of zero, then closed.
+    /// Rejects an unknown session or a wrong password: responds with a timeout of zero, then closes.
     pub(super) fn refused(&mut self, id: ConnectionId) {
         self.answer_handshake(id, SessionId::NONE, 0, [0; PASSWORD_LEN]);
         if let Some(connection) = self.connection(id) {

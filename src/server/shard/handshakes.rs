@@ -1,4 +1,4 @@
-//! The TLS handshakes of a shard: when each may go on, and which one gives way.
+//! Scheduling and eviction of a shard's TLS handshakes.
 //!
 //! A step of a handshake takes about a millisecond: the server signs, or checks the client's certificate. When hundreds of clients
 //! connect at once, these steps would run one after the other, and connected clients would wait for all of them. So a shard runs
@@ -23,34 +23,33 @@ use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::socket::Stream;
 use crate::time::Instant;
 
-/// How long the server may wait for one message of a client before the client has to give way. More than any round trip takes.
+/// A client can be evicted once the server has waited this long for one message. Longer than any round trip.
 const MESSAGE_MAX: Duration = Duration::from_secs(1);
 
-/// Work that is done without a pause, at the least: less than a signature takes, and much more than it takes to keep a part of a message.
+/// Minimum time slice: less than a signature takes, but much more than buffering a partial message.
 const WORK_MIN: Duration = Duration::from_micros(200);
 
-/// Work that is done without a pause, at the most. It makes the time longer that everything else takes.
+/// Maximum time slice. It adds to the latency of all other tasks.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
 /// Time for all other tasks, as a multiple of the time for handshakes. With less time for handshakes, clients that fail over to a busy shard
 /// would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
-/// See the file's page.
 #[derive(Default)]
 pub(super) struct Handshakes {
     next: Cell<u64>,
     /// Work since the last pause.
     worked: Cell<Duration>,
-    /// How much may be done until the next pause.
+    /// The current time slice.
     work_max: Cell<Duration>,
-    /// Those with a step to make, in their order. The first one makes it.
+    /// Handshakes that are ready for a step, in arrival order. The first one runs.
     line: RefCell<BTreeMap<u64, Option<Waker>>>,
-    /// Those that wait for their clients, by how long they have.
+    /// Handshakes that wait for their clients, longest wait first.
     silent: RefCell<BTreeMap<(Instant, u64), Rc<Stream>>>,
 }
 
-/// A place in the line. Dropping it lets the next one have its step.
+/// An entry in `line`. Dropping it lets the next handshake run.
 struct Place {
     handshakes: Rc<Handshakes>,
     number: u64,
@@ -69,7 +68,7 @@ impl Drop for Place {
     }
 }
 
-/// An entry among those that wait for their clients.
+/// An entry in `silent`, removed on drop.
 struct Silence<'a>(&'a Handshakes, (Instant, u64));
 
 impl Drop for Silence<'_> {
@@ -83,7 +82,8 @@ impl Handshakes {
         self.next.replace(self.next.get() + 1)
     }
 
-    /// Makes a step when its turn has come. After enough work the next step waits until every other task that is ready has run.
+    /// Runs `step` in arrival order. When the time slice is used up, the next step waits until all other ready tasks
+    /// have run.
     pub(super) async fn step<T>(self: &Rc<Self>, step: impl FnOnce() -> T) -> T {
         let place = Place { handshakes: self.clone(), number: self.number() };
         self.line.borrow_mut().insert(place.number, None);
@@ -100,7 +100,7 @@ impl Handshakes {
         let done = step();
         self.worked.set(self.worked.get() + clock::now().since(begun));
         if self.worked.get() >= self.work_max.get().max(WORK_MIN) {
-            // This handshake goes on at once: its client waits for the answer.
+            // Pause in a separate task, because this handshake's client is waiting for the response.
             spawn_local(pause(place));
         }
         done
@@ -122,7 +122,8 @@ impl Handshakes {
         read
     }
 
-    /// Closes the connection whose client has not sent its message for longest, if that is [`MESSAGE_MAX`] at least. Whether there was one.
+    /// Closes the connection with the longest wait for a message, if that wait is at least [`MESSAGE_MAX`]. Returns
+    /// whether it closed one.
     pub(super) fn give_way(&self) -> bool {
         let mut silent = self.silent.borrow_mut();
         let Some(longest) = silent.first_entry() else { return false };
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
     use crate::rt::executor::{self, spawn};
 
-    /// How often everything else runs while so many steps are made.
+    /// Counts how often other tasks run during the steps.
     async fn pauses(steps: usize, step: fn()) -> usize {
         let (handshakes, left) = (Rc::<Handshakes>::default(), Rc::new(Cell::new(steps)));
         for _ in 0..steps {

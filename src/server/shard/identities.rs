@@ -1,5 +1,5 @@
-//! Who the client of a connection has proved to be, which has a bound: each write carries all of it to the replica, a learner's to the
-//! leader, and an entry `auth` in an access control list stands for it.
+//! The authenticated identities of a connection. Their size is bounded, because every write carries them to the replica
+//! and on to the leader. An `auth` entry in an ACL also expands to them.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 /// More than [`BYTES_MAX`], or more than a leader of an earlier version accepts with a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
-    /// Whether the client was told so for the first time. Only this is worth a line in the log: a client may try again without end.
+    /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.
     pub(super) is_first: bool,
 }
 
@@ -34,10 +34,10 @@ impl Identities {
         Self { bytes: encoded_len(&all), all: all.into(), has_refused: false }
     }
 
-    /// The client has proved to be these, too.
+    /// Adds newly authenticated identities.
     ///
     /// # Errors
-    /// If they are too many. Then nothing changes.
+    /// If a limit would be exceeded. Nothing is added then.
     pub(super) fn add(&mut self, new: Vec<Id<'static>>) -> Result<(), TooMany> {
         // Clients send the same credentials again and again.
         if new.iter().all(|id| self.all.contains(id)) {
@@ -53,12 +53,12 @@ impl Identities {
         Ok(())
     }
 
-    /// How much a request with them is longer than its body.
+    /// The bytes that the identities add to each request.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// For a request.
+    /// A shared copy to attach to a request.
     pub(super) fn share(&self) -> Arc<[Id<'static>]> {
         self.all.clone()
     }
@@ -84,7 +84,7 @@ mod tests {
         vec![Id::new("digest", format!("{user}:D/InIHSb7yEEbrWz8b9l71RjZJU="))]
     }
 
-    /// python-zk/kazoo#172: a client that is refused one closes the connection, and comes back with all of them.
+    /// python-zk/kazoo#172: when one credential is rejected, the client reconnects and sends them all again.
     #[test]
     fn a_gateway_may_have_a_thousand_credentials() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);

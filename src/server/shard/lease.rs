@@ -65,7 +65,7 @@ impl State {
         self.shed(options);
     }
 
-    /// Connections that wait for the lease look at it again.
+    /// Wakes the connections that wait for the lease.
     fn wake_held(&mut self) {
         for (_, connection) in self.connections.iter_mut().filter(|(_, connection)| connection.is_held) {
             connection.wake_reader();
@@ -82,7 +82,7 @@ impl Shard {
         let until = self.shared.lease.until();
         if turn_end <= until {
             self.state.borrow_mut().lease = until;
-            // The ends of sessions that the replica has heard of before it granted this.
+            // First process the session closures that the replica sent before it granted this lease.
             self.take_inbox();
             self.state.borrow_mut().is_silent = false;
         }
@@ -95,14 +95,14 @@ impl Shard {
         state.is_silent |= now > state.lease && now > lease.until() && now > lease.await_next();
     }
 
-    /// The replica has renewed the lease, after all that it had to tell before.
+    /// Handles a renewal. All earlier messages from the replica have been processed.
     pub(super) fn lease_renewed(&self, now: Instant) {
         self.state.borrow_mut().is_silent = false;
         self.hold_answers(now);
         self.state.borrow_mut().wake_held();
     }
 
-    /// Waits until the lease is renewed that ended before `turn_end`, or the connection ends.
+    /// If the lease ends before `turn_end`, waits until it is renewed or the connection closes.
     pub(super) async fn held(&self, slot: u32, turn_end: Instant) {
         let known = self.shared.lease.until();
         if turn_end <= known {

@@ -1,16 +1,16 @@
 //! A shard: one executor that serves its share of the clients, from its own version of the tree and its own table of watches.
 //!
-//! Three kinds of task share the [`Shard`]: a reader for each connection ([`serve`]), the inbox that takes what the replica
-//! publishes ([`publish`]), and a ticker. Each does its work between two awaits, with the state borrowed for just as long, so
-//! "read and leave a watch", or "fire the events, then answer", are atomic without a lock.
+//! Three kinds of task share the [`Shard`]: one reader per connection ([`serve`]), the inbox task that receives the
+//! replica's batches ([`publish`]), and a ticker. Each borrows the state only between two awaits. So "read and set a
+//! watch" and "fire the events, then respond" are atomic without a lock.
 //!
-//! What a turn produces goes out in batches: the writes of all connections that were read in a turn travel to the replica as one
-//! message, and each connection's answers leave with one system call.
+//! Output is batched per turn. The writes of all connections go to the replica in one message, and each connection's
+//! responses are sent with one system call.
 //!
-//! **One server, whichever shard.** A client that was told of a write may tell another, whose connection may be another shard's:
-//! that one must see the write, too. So no shard looks into an older version than the newest that any shard may have shown
-//! ([`SharedCounts::newest`]): whoever has read requests and finds its version behind takes what the replica has sent
-//! meanwhile first ([`Shard::catch_up`]).
+//! **Consistency across shards.** A client that has seen a write may notify a client on another shard, which must then
+//! see the write too. So no shard reads from a version older than the newest that any shard may have shown
+//! ([`SharedCounts::newest`]). A lagging shard processes the replica's messages before it answers requests
+//! ([`Shard::catch_up`]).
 
 mod ahead;
 mod askers;
@@ -67,22 +67,22 @@ use words::ShardStats;
 /// Messages that a shard takes from its inbox in one go.
 const INBOX_TAKE_MAX: usize = 256;
 
-/// Bytes of writes collected for the replica at which connections are not read from until the replica has taken them.
+/// Reading pauses beyond this many bytes of writes collected for the replica, until they are sent.
 const OUTGOING_PAUSE_BYTES: usize = 16 << 20;
 
-/// What reaches a shard's inbox.
+/// A message to a shard.
 pub(super) enum ToShardInbox {
     /// From the replica.
     Replica(ToShard),
-    /// A connection for this shard, and by which door it came.
+    /// A new connection and the kind of port that accepted it.
     Accepted(Accepted, Door),
     /// The lease was renewed while connections waited for it.
     LeaseRenewed,
-    /// From a thread of the shard's own that has written the answer to the word with this ticket.
+    /// The ticket and output of a four-letter command, from a helper thread.
     Text(u32, String),
 }
 
-/// What a port takes.
+/// The kind of connections that a port accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Door {
     /// No TLS (`clientPort`).
@@ -93,43 +93,44 @@ pub(super) enum Door {
     Either,
 }
 
-/// What reaches the replica's inbox.
+/// A message to the replica.
 pub(super) enum ToReplicaInbox {
     /// From a shard.
     Shard(ShardBatch),
     /// From the log thread.
     Log(super::log_thread::LogMessage),
-    /// Finish what was accepted, then end.
+    /// Finish the accepted requests, then exit.
     Stop,
-    /// End as if the power had failed: nothing more is made durable or said.
+    /// Exit as in a power failure: nothing more is made durable or sent.
     Crash,
 }
 
-/// Counts that all shards and the acceptor share. Relaxed: they bound, they do not order.
+/// State shared by all shards and the acceptor. The counters use relaxed ordering: they enforce limits and do not
+/// synchronize.
 #[derive(Debug, Default)]
 pub(super) struct SharedCounts {
     /// Open connections by shard.
     pub(super) by_shard: Vec<AtomicU64>,
     /// Open connections by client address.
     pub(super) per_address: PerAddress,
-    /// What `stmk` sets and `gtmk` tells; without any other effect.
+    /// Set by `stmk` and reported by `gtmk`. It has no other effect.
     pub(super) trace_mask: AtomicI64,
-    /// Connections that were turned away.
+    /// Rejected connections.
     pub(super) rejected: AtomicU64,
-    /// TLS handshakes that go on.
+    /// TLS handshakes in progress.
     pub(super) handshakes: AtomicU64,
-    /// Whether the server is about to end: nobody new is let in.
+    /// The server is shutting down and accepts no new connections.
     pub(super) is_stopping: AtomicBool,
-    /// The zxid of the version that the replica has begun to hand out. Written before any shard has it, so a shard that has
-    /// shown it to somebody is never ahead of this.
+    /// The zxid of the version that the replica is publishing. It is stored before any shard receives the version, so
+    /// no shard is ever ahead of it.
     pub(super) newest: AtomicI64,
-    /// Bytes of answers and events that clients have not taken.
+    /// Bytes of unsent responses and events.
     pub(super) held: Arc<AtomicUsize>,
     /// Until when shards may answer clients.
     pub(super) lease: Lease,
-    /// Where clients find the server since a reconfiguration; 0: where it began.
+    /// The client port after a reconfiguration; 0 if unchanged.
     pub(super) client_port: AtomicU16,
-    /// The ensemble's configuration since it changed. Touched when it changes, and by operators' words.
+    /// The ensemble's configuration, once it has changed. Only changes and four-letter commands take the lock.
     pub(super) configuration: Mutex<Option<Arc<Membership>>>,
 }
 
@@ -154,19 +155,19 @@ impl SharedCounts {
         counts.enumerate().min_by_key(|(_, count)| *count).map_or(0, |(shard, _)| shard)
     }
 
-    /// A connection goes to a shard.
+    /// Counts a connection that was assigned to `shard`.
     pub(super) fn entered(&self, shard: usize) {
         self.by_shard[shard].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection of a shard's is over.
+    /// Removes a closed connection from the counts.
     pub(super) fn left(&self, shard: u8, address: IpAddr, door: Door) {
         self.by_shard[usize::from(shard)].fetch_sub(1, Ordering::Relaxed);
         self.per_address.leave(address, door);
     }
 }
 
-/// See the module's page.
+/// See the module documentation.
 pub(super) struct Shard {
     number: u8,
     options: Arc<ShardOptions>,
@@ -174,23 +175,22 @@ pub(super) struct Shard {
     state: RefCell<State>,
     to_replica: Sender<ToReplicaInbox>,
     inbox: RefCell<Inbox>,
-    /// TLS handshakes that go on.
+    /// TLS handshakes in progress.
     handshakes: Rc<Handshakes>,
 }
 
-/// What comes to the shard.
 struct Inbox {
     receiver: Receiver<ToShardInbox>,
-    /// Room for what is taken; empty in between.
+    /// Reusable receive buffer, empty between uses.
     messages: Vec<ToShardInbox>,
-    /// The task that waits for it.
+    /// The task that waits on the inbox.
     main: Option<Waker>,
 }
 
-/// What changes.
+/// The mutable state of a shard.
 struct State {
     standing: Standing,
-    /// When it began.
+    /// When `standing` last changed.
     since: Instant,
     /// Until when clients may be answered, as far as this shard knows.
     lease: Instant,
@@ -199,11 +199,11 @@ struct State {
     version: Version,
     watches: WatchTable,
     connections: Slots<Connection>,
-    /// What the replica has not been told yet.
+    /// The next batch for the replica.
     outgoing: ShardBatch,
     /// Whether the task that sends `outgoing` is about to run, or waits for room.
     is_sending: bool,
-    /// That task, while it has nothing to do.
+    /// The waker of the idle sending task.
     sender: Option<Waker>,
     /// Readers that wait until `outgoing` is sent.
     waiting_for_send: Vec<Waker>,
@@ -211,16 +211,16 @@ struct State {
     waiting_for_version: Vec<Waker>,
     /// Connections with something in `out`, to be flushed at the end of the turn.
     dirty: Vec<u32>,
-    /// What this turn has answered.
+    /// The responses of this turn.
     turn: Turn,
     rounds: Rounds,
     load: Rc<Load>,
-    /// Connections that are not read from until less waits for the disk.
+    /// Connections that are paused until fewer requests wait for the disk.
     waiting_for_room: Vec<ConnectionId>,
     stats: ShardStats,
-    /// Who waits for the answers to four-letter words.
+    /// Connections that wait for four-letter commands.
     askers: Askers,
-    /// The shard's own, for threads that work for it.
+    /// The shard's own inbox, for helper threads.
     inbox: Sender<ToShardInbox>,
     is_stopping: bool,
 }
@@ -255,7 +255,7 @@ pub(super) async fn run(
 }
 
 impl Shard {
-    /// Waits for messages and handles them. Whether more may come.
+    /// Waits for messages and handles them. Returns false when the shard must stop.
     async fn receive(self: &Rc<Self>) -> bool {
         let received = poll_fn(|cx| {
             if self.state.borrow().is_stopping {
@@ -288,12 +288,12 @@ impl Shard {
 
     /// Whether another shard may have shown a newer version than this one has.
     fn is_behind(&self) -> bool {
-        // One shard alone has shown what it has shown.
+        // A single shard cannot lag behind another.
         self.shared.by_shard.len() > 1
             && self.state.borrow().version.zxid().0 < self.shared.newest.load(Ordering::SeqCst)
     }
 
-    /// Takes what is in the inbox, as far as it fits one go.
+    /// Handles up to `INBOX_TAKE_MAX` pending messages without waiting.
     fn take_inbox(self: &Rc<Self>) {
         let taken = {
             let Inbox { receiver, messages, .. } = &mut *self.inbox.borrow_mut();
@@ -304,14 +304,14 @@ impl Shard {
         }
     }
 
-    /// Takes what the replica has sent, until this shard's version is one that no other shard has gone beyond when this was called.
-    /// To be called between reading requests and answering them. Whether it had to wait.
+    /// Processes the replica's messages until this shard has the newest version that any shard had at the time of the
+    /// call. Call it between reading requests and answering them. Returns whether it had to wait.
     async fn catch_up(self: &Rc<Self>) -> bool {
         if !self.is_behind() {
             return false;
         }
         let goal = self.shared.newest.load(Ordering::SeqCst);
-        // Nearly always it is in the inbox already.
+        // The version is nearly always in the inbox already.
         self.take_inbox();
         if self.state.borrow().is_stopping
             && let Some(main) = &self.inbox.borrow().main
@@ -320,7 +320,7 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // It may step back, too: then what was there before is not to be seen any more.
+            // `newest` can also decrease. The original goal is then no longer visible on any shard.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -330,7 +330,7 @@ impl Shard {
         waiting(caught_up).await.1
     }
 
-    /// What the replica says.
+    /// Handles a message from the replica.
     fn hear(self: &Rc<Self>, message: ToShard) {
         if let ToShard::Published(published) = &message {
             self.publish(published);
@@ -356,7 +356,7 @@ impl Shard {
         }
     }
 
-    /// What a turn has brought goes out.
+    /// Flushes this turn's responses and wakes the task that sends to the replica.
     fn end_turn(self: Rc<Self>) {
         let (dirty, send) = {
             let state = &mut *self.state.borrow_mut();
@@ -379,7 +379,7 @@ impl Shard {
                 connection.given = clock::now();
             }
         }
-        // The vector goes back, to be used again.
+        // Reuse the vector's allocation.
         let mut dirty = dirty;
         dirty.clear();
         let state = &mut *self.state.borrow_mut();
@@ -387,14 +387,14 @@ impl Shard {
         if state.dirty.is_empty() {
             state.dirty = dirty;
         }
-        // The sender runs behind all readers that are ready now, so that it takes what they bring, too.
+        // The sender runs after all ready readers, so its batch includes their requests.
         if send && let Some(sender) = &state.sender {
             sender.wake_by_ref();
         }
         self.look_after_rounds(state);
     }
 
-    /// Sends what was collected for the replica, waiting for room in its inbox if need be, until the server stops.
+    /// Sends batches to the replica until the server stops. Waits while the replica's inbox is full.
     async fn keep_sending(&self) {
         loop {
             poll_fn(|cx| {
@@ -414,12 +414,12 @@ impl Shard {
                     state.is_sending = false;
                     continue;
                 }
-                // There is room for as much again: whoever waits reads on while this is sent.
+                // Paused readers can fill the next batch while this one is sent.
                 state.waiting_for_send.drain(..).for_each(Waker::wake);
                 std::mem::take(&mut state.outgoing)
             };
             if self.to_replica.send(ToReplicaInbox::Shard(batch)).await.is_err() {
-                // The replica is gone, so the server is about to end: this is told, too.
+                // The replica is gone, so the server is stopping. The shard is notified separately.
                 let state = &mut *self.state.borrow_mut();
                 state.is_sending = false;
                 state.waiting_for_send.drain(..).for_each(Waker::wake);
@@ -428,7 +428,7 @@ impl Shard {
         }
     }
 
-    /// Looks after what happens without anybody asking: sessions' signs of life, and connections of which nothing is heard.
+    /// Periodic work: reports session heartbeats and closes silent connections.
     async fn tick(self: Rc<Self>) {
         let period = Duration::from_millis(u64::from((self.options.tick_ms / 4).clamp(20, 500)));
         let patience = self.options.sessionless_timeout;
@@ -443,8 +443,8 @@ impl Shard {
                 state.tell_heard(now);
                 state.end_worn();
                 state.close_left(now, Duration::from_millis(u64::from(self.options.tick_ms)));
-                // A tick that comes far too late comes after a pause of the process, or of the machine: what clients have sent
-                // meanwhile is read before the next one.
+                // A very late tick means that the process or machine was paused. Skip the timeouts until the next tick,
+                // so that pending input is read first.
                 if now.since(last) <= period + patience / 2 && !state.keeps_readers_waiting() {
                     state.close_silent(now, patience);
                 }
@@ -454,7 +454,7 @@ impl Shard {
         }
     }
 
-    /// Sends what is still to be sent, bounded in time, and closes all connections.
+    /// Waits up to `drain_timeout` for unsent data, then closes all connections.
     async fn drain(self: Rc<Self>) {
         let deadline = clock::now() + self.options.drain_timeout;
         loop {
@@ -523,7 +523,7 @@ impl State {
         }
     }
 
-    /// The connection, if it is still the one that is meant.
+    /// Looks up a connection; `None` if it was removed or its slot was reused.
     fn connection(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         self.connections.get_mut(id.slot).filter(|connection| connection.id == id)
     }
@@ -536,7 +536,7 @@ impl State {
         }
     }
 
-    /// Reads on from those who had to wait for room, if there is some.
+    /// Resumes paused connections once the queued requests are within the shard's limit.
     fn make_room(&mut self, options: &ShardOptions) {
         if self.waiting_for_room.is_empty() || self.load.queued.get() > options.queued_bytes_max {
             return;
@@ -549,10 +549,10 @@ impl State {
         }
     }
 
-    /// Closes connections that hold the most answers which their clients do not take, as long as there are too many in all.
+    /// Closes the connections with the largest backlogs until the total is within the limit.
     fn shed(&mut self, options: &ShardOptions) {
         while self.load.is_too_much() {
-            // Those that end let go of theirs.
+            // Closing connections release their backlog anyway.
             let staying = self.connections.iter_mut().filter(|(_, connection)| connection.stage != Stage::Ending);
             let held = staying.map(|(_, connection)| (connection.book_held(), connection));
             let Some((bytes, connection)) = held.max_by_key(|(bytes, _)| *bytes).filter(|(bytes, _)| *bytes > 0) else {
@@ -566,14 +566,14 @@ impl State {
         }
     }
 
-    /// Closes without another word.
+    /// Closes a connection and discards unsent data.
     fn close_at_once(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connection(id) {
             connection.give_up();
         }
     }
 
-    /// The session goes on at another server.
+    /// Handles a session's move to another server.
     fn leave(&mut self, id: ConnectionId, now: Instant) {
         match self.connection(id) {
             Some(connection) if connection.stage == Stage::Open => connection.stage = Stage::Left(now),
@@ -591,7 +591,8 @@ impl State {
         }
     }
 
-    /// Closes after what the client has been told and takes. One that has had its last answer ends by itself.
+    /// Closes a connection after flushing its responses, if the client is reading. A connection that already has its
+    /// last response closes by itself.
     fn close_in_order(&mut self, id: ConnectionId) {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
@@ -605,8 +606,8 @@ impl State {
         Self::mark_dirty(connection, dirty);
     }
 
-    /// The server's part in the ensemble has changed. Apache closes all of its clients then, and so do we: those whose requests
-    /// were under way must not believe that they failed, nor that they did not.
+    /// Handles a change of role. Closes all client connections, as Apache does, because the outcome of their pending
+    /// requests is unknown.
     fn stand(&mut self, standing: Standing, version: Version) {
         tracing::debug!(?standing, zxid = %version.zxid(), "shard received the server's new role");
         self.standing = standing;
@@ -620,7 +621,7 @@ impl State {
         }
     }
 
-    /// Tells the replica of which sessions a sign of life has come since the last time.
+    /// Reports to the replica which sessions were active since the last call.
     fn tell_heard(&mut self, now: Instant) {
         let items = &mut self.outgoing.items;
         for (_, connection) in self.connections.iter_mut() {
@@ -638,21 +639,23 @@ impl State {
         }
     }
 
-    /// Whether some connections are not read from because the replica is behind: their signs of life wait in their sockets.
+    /// Whether some readers wait for the replica. Their clients' heartbeats are then still in the sockets.
     fn keeps_readers_waiting(&self) -> bool {
         !self.waiting_for_send.is_empty() || !self.waiting_for_version.is_empty()
     }
 
-    /// Closes connections that have had `patience` to become a session and did not, and those of which nothing was heard for as
-    /// much longer than their session may be silent. That session is not over, or the replica would have closed them: its client
-    /// has gone on at another server, and the end of this connection was lost on the way. Nobody is told, so the session lives
-    /// on; the connection would stay for ever, and count against its client's address when he comes back.
+    /// Closes connections that are silent for `patience` without a session, or for `patience` beyond their session
+    /// timeout.
+    ///
+    /// In the second case the session is still alive, or the replica would have closed the connection. The client has
+    /// moved to another server, and its disconnect was lost. The connection would otherwise stay forever and count
+    /// against the client's address. The replica is not notified, so the session continues.
     fn close_silent(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));
             if connection.stage != Stage::Connecting && now.since(connection.heard) > session_timeout + patience {
                 tracing::debug!(peer = %connection.peer, session = %connection.session, "connection timed out, closing it");
-                // Apache counts both by this name.
+                // Apache counts both cases in this metric.
                 self.stats.figures.add(Counter::SessionlessConnectionsExpired, 1);
                 connection.give_up();
             }

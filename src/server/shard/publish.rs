@@ -1,11 +1,12 @@
-//! A durable batch arrives: the version moves on, events go out, waiting writes are answered, and the reads behind them run.
+//! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
+//! after them.
 //!
-//! Segment by segment, and within one: every change fires its watches before the answers that come after it, and reads that had
-//! to wait run last, when all events of what they will see are in their clients' buffers.
+//! Segments are processed in order. Within a segment, each change fires its watches before any later response. Queued
+//! reads run last, when the events for all changes that they can see are in the output buffers.
 //!
-//! All that a batch has to say to all clients together can be more than there is memory: thousands may have asked for a large
-//! znode behind their writes. So it is said in portions: whenever there are [`PORTION_BYTES`], they go to the sockets, and who
-//! holds too much that he does not take is closed, before more is written. Nobody else runs in between, so the order is the same.
+//! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
+//! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
+//! in between, so the order is unchanged.
 
 use std::hint::black_box;
 use std::rc::Rc;
@@ -26,11 +27,10 @@ use super::connection::{OUT_MAX_BYTES, Queued, Stage};
 use super::words::LENGTH_FIELD_LEN;
 use super::{Shard, State};
 
-/// Bytes written for clients after which they go out before more is written.
+/// Output is flushed after this many bytes.
 const PORTION_BYTES: usize = 4 << 20;
 
 impl Shard {
-    /// Takes a batch.
     pub(super) fn publish(self: &Rc<Self>, published: &Published) {
         let now = clock::now();
         self.hold_answers(now);
@@ -62,7 +62,7 @@ impl Shard {
         }
     }
 
-    /// Tells those who watch.
+    /// Sends the watch events for `changes`.
     fn fire(self: &Rc<Self>, changes: &[Change]) {
         if self.state.borrow().watches.is_empty() {
             return;
@@ -83,7 +83,7 @@ impl Shard {
         }
     }
 
-    /// Sends what was written so far, if it is much.
+    /// Flushes the output if it has reached `PORTION_BYTES`.
     fn send_portion(self: &Rc<Self>) {
         if self.state.borrow().turn.bytes >= PORTION_BYTES {
             self.clone().end_turn();
@@ -91,14 +91,14 @@ impl Shard {
     }
 }
 
-/// Reads a little of the next paths together. Of very many changes none is in a cache, and one after the other would wait for memory.
+/// Prefetches the next paths together. In a large batch none is cached, and each would stall on memory in turn.
 fn look_ahead(changes: &[Change]) {
     if let Some(next) = changes.first_chunk::<AHEAD_MAX>() {
         black_box(next.iter().fold(0, |seen, change| seen ^ change.path.len()));
     }
 }
 
-/// What tells how many clients hear of an event.
+/// The metric that counts the watchers notified of this event type.
 const fn measure_of(event: EventType) -> Option<Measure> {
     match event {
         EventType::NodeCreated => Some(Measure::NodeCreatedWatches),
@@ -110,9 +110,9 @@ const fn measure_of(event: EventType) -> Option<Measure> {
 }
 
 impl State {
-    /// Tells somebody who watches of a change, if he may know of it.
+    /// Sends a watch event if the watcher is allowed to see it.
     fn tell(&mut self, options: &ShardOptions, change: &Change, watcher: Watcher, hearers: &mut Hearers) {
-        // Nothing is said behind the last words.
+        // Nothing is sent after a connection's last response.
         let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.stage != Stage::Ending);
         let Some(connection) = connection else {
             return;
@@ -138,7 +138,8 @@ impl State {
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
-                // Nothing is answered behind the last words: a client may have sent more behind a `closeSession`.
+                // Nothing is sent after the last response, although the client may have sent requests after
+                // `closeSession`.
                 let connection = self.connections.get_mut(id.slot).filter(|connection| connection.id == id);
                 let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else {
                     return;
@@ -164,7 +165,7 @@ impl State {
         }
     }
 
-    /// Answers the next request that waited for a write. Whether there may be more before the next write.
+    /// Answers the next request that waited for a write. Returns whether more may be ready.
     fn run_unblocked(&mut self, options: &ShardOptions, slot: u32, now: Instant) -> bool {
         let Some(connection) = self.connections.get_mut(slot) else {
             return false;
@@ -178,7 +179,7 @@ impl State {
         }
         let is_over = connection.out.len() > OUT_MAX_BYTES;
         match connection.dequeue() {
-            // The next flush closes the connection: this read gets no answer any more.
+            // The next flush closes the connection, so skip this read.
             Some(Queued::Read { .. }) if is_over => true,
             Some(Queued::Read { xid, op, body, received }) => {
                 self.answer_read(options, slot, RequestHeader { xid, op }, &body, received, now);

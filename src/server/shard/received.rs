@@ -6,11 +6,10 @@
 /// Capacity that is kept although little of it is in use.
 const KEEP_BYTES: usize = 512 << 10;
 
-/// See the file's page.
 #[derive(Debug, Default)]
 pub(super) struct Received {
     bytes: Vec<u8>,
-    /// How many at the front are handled already.
+    /// Number of bytes at the front that are already handled.
     taken: usize,
 }
 
@@ -20,7 +19,7 @@ impl Received {
         &self.bytes[self.taken..]
     }
 
-    /// How many that are.
+    /// Number of unhandled bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len() - self.taken
     }
@@ -30,7 +29,7 @@ impl Received {
         &mut self.bytes
     }
 
-    /// The first `len` bytes are handled.
+    /// Marks the first `len` bytes as handled.
     pub(super) fn take(&mut self, len: usize) {
         self.taken += len;
         let rest = self.len();

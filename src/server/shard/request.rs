@@ -1,4 +1,4 @@
-//! What a client's bytes ask for, frame by frame.
+//! Splits a client's bytes into frames and dispatches the requests.
 
 use crate::pipeline::auth::EnsembleScheme;
 use crate::pipeline::{auth, read};
@@ -28,17 +28,17 @@ use super::serve::Flow;
 use super::words::LENGTH_FIELD_LEN;
 use super::{Shard, State};
 
-/// Requests between two looks at the clock, which cost as much as a tenth of a request.
+/// Requests between two clock reads. A clock read costs a tenth of a request.
 const UNTIMED_MAX: u32 = 16;
 
 /// Characters of an unknown scheme that are logged: clients may write anything there.
 const SCHEME_LOGGED_MAX: usize = 32;
 
-/// Bytes of a frame's length.
+/// Size of a frame's length prefix.
 const LEN: usize = 4;
 
 impl Shard {
-    /// Handles what has come from a connection at `now`, and takes it out of `received`: at least one request, then more until
+    /// Handles and removes the requests in `received`, which arrived at `now`: at least one, then more until
     /// `turn_end`.
     pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
@@ -48,7 +48,7 @@ impl Shard {
         let mut taken = 0;
         let mut requests = 0;
         let mut untimed = 0;
-        // Of the requests before this place the tree was told what they will look for, if that was worth it.
+        // Requests before this offset were already considered for prefetching.
         let mut looked_through = 0;
         let flow = loop {
             let Some(connection) = state.connections.get_mut(slot) else {
@@ -71,7 +71,7 @@ impl Shard {
             if connection.stage == Stage::New
                 && let Some(word) = Word::parse(*head)
             {
-                // `stmk` brings eight bytes of its own.
+                // `stmk` has an eight-byte argument.
                 let argument_len = if word == Word::Stmk { STMK_ARGUMENT_LEN } else { 0 };
                 let Some(argument) = rest.get(LEN..LEN + argument_len) else {
                     break Flow::Read;
@@ -100,17 +100,17 @@ impl Shard {
                 untimed = 0;
                 let now = clock::now();
                 if now >= turn_end {
-                    // It is us who do not come to what it has sent: its pings may wait behind it.
+                    // The server causes this delay, and the client's pings may be among the unhandled requests.
                     connection.heard = now;
                     break Flow::Yield;
                 }
             }
             let op = op_of(frame);
             let is_long = op.is_some_and(read::is_long);
-            // A proof is a hash, and puts the client's identities in order again.
+            // Authentication is slow: it computes a hash and reorders the client's identities.
             let is_proof = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
             untimed += if is_long || is_proof { UNTIMED_MAX } else { 1 };
-            // Reads behind a write are answered in one go when it is done: a large one waits until then.
+            // Queued reads all run together when the write completes, so a large read stays out of the queue.
             let is_heavy = is_long || !connection.queue().is_empty() && large_len(&state.version, frame).is_some();
             connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
             if connection.waits_with_long_read && !connection.queue().is_empty() {
@@ -158,12 +158,12 @@ impl Shard {
     }
 }
 
-/// What a request asks for, if it is one.
+/// The opcode of a frame; `None` if the header is malformed.
 fn op_of(frame: &[u8]) -> Option<OpCode> {
     RequestHeader::decode(&mut Reader::new(frame)).ok().map(|header| header.op)
 }
 
-/// Whether a request is the end of its session.
+/// Whether the frame is a `closeSession` request.
 fn ends_session(frame: &[u8]) -> bool {
     RequestHeader::decode(&mut Reader::new(frame)).is_ok_and(|header| header.op == OpCode::CLOSE_SESSION)
 }
@@ -178,8 +178,8 @@ fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
 }
 
 impl State {
-    /// So many requests that came at `received` are parsed: reads are answered, what the replica has to see lies behind
-    /// `handed_before`.
+    /// Records the timing of `requests` parsed requests that arrived at `received`. Reads are already answered. The
+    /// items for the replica start at index `handed_before`.
     fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);
@@ -193,7 +193,7 @@ impl State {
         }
     }
 
-    /// One request of an open session.
+    /// Handles one request of an open session.
     fn request(&mut self, options: &ShardOptions, slot: u32, frame: &[u8], now: Instant) -> Flow {
         let mut reader = Reader::new(frame);
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
@@ -272,11 +272,11 @@ impl State {
         self.count_sent(slot);
     }
 
-    /// Sends a write, or whatever else the replica has to see, on its way.
+    /// Adds a write, or another request that needs the replica, to the outgoing batch.
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // `ReadOnlyRequestProcessor`. Behind a closeSession nobody waits for an answer any more.
+            // As in `ReadOnlyRequestProcessor`. A request after a pending `closeSession` needs no response.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
@@ -301,7 +301,7 @@ impl State {
         }));
     }
 
-    /// `auth`: the connection gets one more identity, or is told that it does not, and closed.
+    /// Handles `auth`: adds the identity, or responds with an error and closes the connection.
     fn authenticate(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         let Ok(request) = AuthRequest::decode(&mut Reader::new(body)) else {
@@ -315,12 +315,12 @@ impl State {
             return Flow::Close;
         }
         let proved = match request.auth {
-            // That of its certificate is proved already.
+            // The TLS handshake has already authenticated the certificate's identity.
             _ if request.scheme == "x509" && connection.identities.iter().any(|id| id.scheme == "x509") => {
                 Ok(Vec::new())
             }
             Some(auth) => auth::authenticate(&request.scheme, auth, connection.peer.ip(), &options.auth),
-            // The digest of nothing at all is where Java stumbles; other schemes do not look.
+            // Apache's digest provider fails on null credentials. The other schemes do not.
             None if request.scheme == "digest" => Err(auth::AuthFailed),
             None => auth::authenticate(&request.scheme, &[], connection.peer.ip(), &options.auth),
         };
@@ -328,7 +328,8 @@ impl State {
             Ok(new) => {
                 let err = match connection.identities.add(new) {
                     Ok(()) => ErrorCode::OK,
-                    // Its other credentials are good, so it may stay. Closed, it would come back with all of them for ever.
+                    // Keep the connection, because its other credentials are valid. Otherwise the client would
+                    // reconnect with all of them forever.
                     Err(TooMany { is_first }) => {
                         self.stats.auth_failed += 1;
                         if is_first {
@@ -353,7 +354,7 @@ impl State {
         }
     }
 
-    /// One more frame in the connection's `out`.
+    /// Counts a frame that was added to `out`, and schedules the flush.
     pub(super) fn count_sent(&mut self, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.stats.sent += 1;
@@ -363,7 +364,7 @@ impl State {
     }
 }
 
-/// What counts an `auth` request that names an ensemble.
+/// The counter for an `auth` request with the `ensemble` scheme.
 fn ensemble_counter(ensemble: &EnsembleScheme, request: &AuthRequest<'_>) -> Option<Counter> {
     let name = request.auth.unwrap_or_default();
     match ensemble {

@@ -1,10 +1,11 @@
-//! Large answers in rounds, so that others are served in between.
+//! Produces large responses in rounds, so that other clients are served in between.
 //!
-//! An answer of some megabytes keeps the shard busy for milliseconds. If many clients ask for one at once, everybody else would wait for
-//! all of them. So a shard makes about [`ROUND_BYTES`] of answers in a round. Then a connection whose next answer may be large waits in line,
-//! and each further round lets as many in line go on as it has room for, one at least. Between two rounds every other ready task runs, and the
-//! sockets are looked at.
-//! Small answers never wait here, and nobody looks at their size before a round is full.
+//! A response of several megabytes occupies the shard for milliseconds, and many of them would stall all other clients.
+//! So a shard produces about [`ROUND_BYTES`] of responses per round. After that, connections whose next response may be
+//! large wait in line. Each new round admits as many as fit, and at least one. Between rounds, all other ready tasks
+//! run and the sockets are polled.
+//!
+//! Small responses never wait here, and sizes are only estimated once a round is full.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -25,32 +26,32 @@ use super::{Shard, State};
 /// Bytes of answers after which a round is full.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// Data of a znode that make an answer large.
+/// A response is large from this many bytes of znode data.
 const LARGE_DATA: usize = 64 << 10;
 
-/// Children of a znode that make a list of them large.
+/// A list of children is large from this many entries.
 const LARGE_CHILDREN: usize = 1000;
 
-/// Bytes of a child in such a list, about.
+/// Estimated bytes per entry in a list of children.
 const CHILD_BYTES: usize = 32;
 
-/// The round that goes on, and who waits for the next ones.
+/// The current round and the connections that wait for later rounds.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     /// Bytes of answers that were made in this round.
     bytes: usize,
-    /// About how long the answer is that the next connection in line waits for.
+    /// Estimated response size of the connection that is about to join the line.
     wanted: usize,
-    /// The connections that wait, by slot, and about how long their answers are.
+    /// The waiting connections: slot, estimated response size and waker.
     line: VecDeque<(u32, usize, Waker)>,
-    /// The connections that were first in line, until they have had their turn.
+    /// Connections admitted to this round that have not used their turn.
     turns: Vec<u32>,
-    /// Whether the task is there that begins the next round.
+    /// Whether the task that begins the next round is running.
     has_task: bool,
 }
 
 impl Rounds {
-    /// So many bytes of answers were made.
+    /// Adds response bytes to the current round.
     pub(super) fn count(&mut self, bytes: usize) {
         self.bytes += bytes;
     }
@@ -66,7 +67,7 @@ impl Rounds {
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
     }
 
-    /// The connection that waits in line next wants an answer of about this length.
+    /// Records the estimated response size of the connection that is about to join the line.
     pub(super) fn wants(&mut self, len: usize) {
         self.wanted = len;
     }
@@ -76,7 +77,7 @@ impl Rounds {
         self.is_full() && !mem::replace(&mut self.has_task, true)
     }
 
-    /// Begins the next round. Whether there has to be one more after it.
+    /// Begins the next round. Returns whether another must follow.
     fn begin(&mut self) -> bool {
         self.bytes = 0;
         self.turns.clear();
@@ -94,7 +95,7 @@ impl Rounds {
 }
 
 impl Shard {
-    /// Has the next round begin when this one is full.
+    /// Schedules the next round if this one is full.
     pub(super) fn look_after_rounds(self: &Rc<Self>, state: &mut State) {
         if state.rounds.needs_task() {
             let shard = self.clone();
@@ -126,7 +127,7 @@ impl Shard {
         self.set_waiting(slot, false);
     }
 
-    /// Its client is not silent while we do not read what it sends.
+    /// Marks the connection as paused, so that its client does not count as silent.
     fn set_waiting(&self, slot: u32, is_waiting: bool) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
             connection.waits_for_room = is_waiting;
@@ -134,7 +135,7 @@ impl Shard {
     }
 }
 
-/// About how long the answer to a request is, if it may be large.
+/// The estimated size of a request's response, if it may be large.
 pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader).ok()?;
@@ -163,7 +164,7 @@ mod tests {
     use crate::server::shard::{Inbox, SharedCounts};
     use crate::tree::{self, Tree};
 
-    /// Answers of a megabyte to many clients at once: everybody else has a turn after each of them.
+    /// When many clients request a megabyte at once, other tasks run after each response.
     #[test]
     fn others_have_their_turn_between_large_answers() {
         const CLIENTS: u32 = 20;

@@ -1,5 +1,5 @@
-//! SASL inside a session (`ZooKeeperServer.processSasl`): the exchange moves on as soon as a token comes, so that everything
-//! behind it has the new identity; its answer waits for those of the writes before it, so that the client gets all in order.
+//! SASL within a session (`ZooKeeperServer.processSasl`). A token is processed on arrival, so all later requests have
+//! the new identity. Its response waits for earlier writes, which keeps the responses in order.
 
 use crate::pipeline::auth;
 use crate::pipeline::auth::digest_md5::{NONCE_BYTES, Step};
@@ -15,18 +15,18 @@ use super::identities::TooMany;
 use super::serve::Flow;
 use crate::ids::Zxid;
 
-/// The scheme's name, in lists and in `enforce.auth.schemes`.
+/// The scheme's name in ACLs and in `enforce.auth.schemes`.
 const SCHEME: &str = "sasl";
 
 impl State {
-    /// A token of the client's.
+    /// Handles a token from the client.
     pub(super) fn sasl(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         let Ok(Some(token)) = Reader::new(body).buffer() else {
             return Flow::Close;
         };
         let (err, answer) = match &options.sasl {
-            // As a server where SASL is not set up: success, and no token.
+            // SASL is not configured: respond with success and no token.
             None => (ErrorCode::OK, None),
             Some(sasl) => {
                 let exchange = connection.sasl.get_or_insert_default();
@@ -70,7 +70,7 @@ impl State {
         if is_last { Flow::Close } else { Flow::Read }
     }
 
-    /// An answer that was ready and had to wait for others. Whether anything may follow.
+    /// Sends a response that waited for earlier requests. Returns false if it is the connection's last.
     pub(super) fn say_queued(&mut self, slot: u32, frame: &[u8], is_last: bool) -> bool {
         let connection = self.connections.get_mut(slot).expect("a connection that is answered is there");
         connection.out.extend_from_slice(frame);

@@ -1,15 +1,17 @@
-//! TLS on a connection: the handshake before anything else, then records between the socket and the rest of the shard.
+//! TLS on a client connection: the handshake, then encryption between the socket and the rest of the shard.
 //!
-//! What is said to a client collects as plaintext in its `out`, whether it is secured or not. Of a secured one, a piece at a time
-//! is sealed when the socket can take it, so that what waits for a slow client is counted as on any other connection.
+//! Responses always collect as plaintext in `out`. They are encrypted (sealed) piece by piece when the socket is ready.
+//! So a slow client's backlog is counted in the same way with and without TLS.
 //!
 //! **Each answer and each event starts a new record.** OpenSSL reads a whole record from the socket and keeps what the caller did not ask
 //! for. kazoo and the C client take one answer, then wait for the socket: an answer that is already in OpenSSL's buffer would stay there
 //! until the next one arrives. The records of many answers still leave with one system call.
 //!
-//! Bounds: so many handshakes at once and so long for each ([`TlsOptions`]), counted over all
-//! shards, and few steps of handshakes at a time ([`Handshakes`](super::handshakes::Handshakes)); [`SEAL_MAX`] bytes sealed ahead; what
-//! rustls holds of a client's bytes is one record, or one message of a handshake of at most 64 KiB.
+//! Bounds:
+//! - [`TlsOptions`] limits the duration of handshakes and their number over all shards.
+//! - [`Handshakes`](super::handshakes::Handshakes) runs few handshake steps at a time.
+//! - About [`SEAL_MAX`] bytes are encrypted in advance.
+//! - rustls buffers one incoming record, or one handshake message of at most 64 KiB.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,7 +33,7 @@ use super::{Door, Shard, SharedCounts, State};
 /// With this many bytes of answers sealed, the rest waits until the socket has taken them. The last record may exceed it.
 pub(super) const SEAL_MAX: usize = 256 << 10;
 
-/// A connection's TLS, and the records that the socket has not taken yet. While there are some a writer task is at work.
+/// A connection's TLS session and its unsent records. A writer task runs while there are any.
 #[derive(Debug)]
 pub(super) struct Secured {
     session: Box<Session>,
@@ -47,8 +49,8 @@ impl Secured {
         Self { session, sealed: Vec::new(), taken: 0, frame_rest: 0 }
     }
 
-    /// What the socket gets next: the rest of what was sealed, or the records of a piece of `plain`. That piece is removed from `plain`,
-    /// but not before as much was sealed as is left: the cost per byte is constant, however much waits.
+    /// The next bytes for the socket: the remaining records, or the records for the next piece of `plain`. Sealed bytes
+    /// are removed from `plain` only once they make up half of it, which keeps the cost per byte constant.
     pub(super) fn unsent(&mut self, plain: &mut Vec<u8>) -> &mut Vec<u8> {
         if self.sealed.is_empty() {
             self.seal(plain);
@@ -63,7 +65,7 @@ impl Secured {
         &mut self.sealed
     }
 
-    /// Seals the next piece of `plain`, without a record that holds parts of two frames.
+    /// Seals the next piece of `plain`. No record spans two frames.
     fn seal(&mut self, plain: &[u8]) {
         let end = plain.len().min(self.taken + SEAL_MAX);
         while self.taken < end {
@@ -71,7 +73,7 @@ impl Secured {
             if self.frame_rest == 0 {
                 self.frame_rest = frame_len(rest);
             }
-            // Record by record, so that a long frame is never cut within one.
+            // Seal whole records, so that a piece never ends in the middle of one.
             let record = &rest[..self.frame_rest.min(RECORD_MAX)];
             self.session.seal(record);
             self.taken += record.len();
@@ -80,7 +82,7 @@ impl Secured {
         self.session.unsent(&mut self.sealed);
     }
 
-    /// The connection gives up what it had to say.
+    /// Discards unsent data.
     pub(super) fn forget(&mut self) {
         (self.sealed, self.taken, self.frame_rest) = (Vec::new(), 0, 0);
     }
@@ -95,7 +97,7 @@ impl Secured {
         !self.sealed.is_empty() || self.session.wants_to_say()
     }
 
-    /// The records that tell the client that nothing more comes.
+    /// The remaining records, followed by `close_notify`.
     pub(super) fn last_records(&mut self) -> Vec<u8> {
         let mut records = std::mem::take(&mut self.sealed);
         self.session.end(&mut records);
@@ -103,21 +105,21 @@ impl Secured {
     }
 }
 
-/// How long the frame is with which `plain` begins. The answer to a four-letter command is no frame, and the last thing that is said: its
-/// text would be a length beyond its end.
+/// The length of the first frame in `plain`. The output of a four-letter command is unframed and comes last. Read as a
+/// length, its text exceeds the buffer, so it counts as one frame.
 fn frame_len(plain: &[u8]) -> usize {
     let len = plain.first_chunk().map_or(u32::MAX, |head| u32::from_be_bytes(*head));
     plain.len().min(4 + len as usize)
 }
 
-/// One handshake's place among those that go on at once.
+/// A permit for one concurrent handshake.
 struct Place(Arc<SharedCounts>);
 
 impl Place {
-    /// None if all are taken, and nobody `gives_way`.
+    /// Returns `None` if the limit is reached and `gives_way` evicts no other handshake.
     fn take(shared: &Arc<SharedCounts>, max: u32, gives_way: impl FnOnce() -> bool) -> Option<Self> {
         let place = Self(shared.clone());
-        // Gives it back if it is one too many.
+        // On failure, dropping `place` undoes the increment.
         (shared.handshakes.fetch_add(1, Ordering::Relaxed) < u64::from(max) || gives_way()).then_some(place)
     }
 }
@@ -130,15 +132,15 @@ impl Drop for Place {
 
 /// How a connection began.
 enum Beginning {
-    /// With a handshake that ended well.
+    /// With a successful TLS handshake.
     Secured(Box<Session>),
-    /// Without one, on a port that takes both.
+    /// With plaintext, on a port that accepts both.
     Plain,
 }
 
 impl State {
-    /// Ends connections whose keys have encrypted enough, each when all of its requests are answered. Their clients come back, and their
-    /// sessions go on.
+    /// Closes connections whose keys have reached their data limit, once their requests are answered. The clients
+    /// reconnect and keep their sessions.
     pub(super) fn end_worn(&mut self) {
         for (_, connection) in self.connections.iter_mut() {
             let is_open = matches!(connection.stage, Stage::Open | Stage::Finishing);
@@ -159,8 +161,8 @@ impl State {
 }
 
 impl Shard {
-    /// Has the TLS handshake with a new connection of a port that takes TLS; what came behind it, or instead of it where that is
-    /// allowed, is in `bytes` afterwards. Whether the connection is to be served.
+    /// Performs the TLS handshake of a new connection and returns whether to serve it. `bytes` receives any plaintext
+    /// that followed the handshake, or that replaced it on a unified port.
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
         let tls = self.options.tls.as_ref().expect("a door with TLS is opened only where there is TLS");
         let Some(_place) = Place::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {
@@ -225,7 +227,7 @@ impl Shard {
             }
             let own = session.get_or_insert_with(|| Box::new(Session::new(&tls.acceptor)));
             let taken = self.handshakes.step(|| own.take(&records, bytes)).await;
-            // What is said last after an error tells the client what was wrong.
+            // Flush even after an error, so that the TLS alert tells the client the reason.
             records.clear();
             own.unsent(&mut records);
             if !records.is_empty() {
@@ -241,7 +243,7 @@ impl Shard {
         }
     }
 
-    /// Takes records that have come from a secured connection; how many bytes of plaintext they brought, or none at the end.
+    /// Decrypts `records` into `bytes`. Returns the number of plaintext bytes, or `None` if the connection has ended.
     pub(super) fn open_records(&self, slot: u32, records: &[u8], bytes: &mut Vec<u8>) -> Option<usize> {
         let state = &mut *self.state.borrow_mut();
         let connection = state.connections.get_mut(slot)?;
@@ -258,7 +260,7 @@ impl Shard {
             Err(problem) => {
                 tracing::debug!(peer = %connection.peer, problem, "TLS error, closing connection");
                 if connection.is_writing {
-                    // The reader would wait until the client has taken everything.
+                    // Otherwise the reader would wait until the client has read everything.
                     connection.give_up();
                 }
                 None

@@ -1,4 +1,4 @@
-//! The tasks of a connection: one reads for as long as it lives, another writes when the client is slow to take its answers.
+//! The tasks of a connection: a reader for its whole lifetime, and a writer while the client reads too slowly.
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -19,25 +19,25 @@ use super::connection::{Connection, OUT_MAX_BYTES, OUT_REUSE_BYTES, Queued, Stag
 use super::received::Received;
 use super::{Door, OUTGOING_PAUSE_BYTES, Shard, State};
 
-/// What has to become of a connection after what has come from it was looked through.
+/// The reader's next step after it has processed its buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Flow {
-    /// Read on.
+    /// Read more from the socket.
     Read,
-    /// There is more in the buffer, but it has to wait: for an answer, for the client to take its answers.
+    /// Wait for a pending request, or for the client to read its responses.
     Pause,
-    /// There is more in the buffer, but the lease has run out.
+    /// Wait for the lease to be renewed.
     Hold,
-    /// There is more in the buffer, but it is the others' turn.
+    /// Let other tasks run before handling the rest of the buffer.
     Yield,
-    /// There is more in the buffer, but its answer may be large, and others are asked for, too.
+    /// Wait for a later round, because the next response may be large and this round is full.
     Line,
-    /// Close.
+    /// Close the connection.
     Close,
 }
 
 impl Shard {
-    /// Reads from a connection, and has what it brings handled, until it ends.
+    /// Reads and handles requests until the connection closes.
     pub(super) async fn serve(self: Rc<Self>, slot: u32, stream: Rc<Stream>, door: Door) {
         let mut received = Received::default();
         if door == Door::Plain || self.begin(slot, &stream, door, received.tail()).await {
@@ -46,8 +46,8 @@ impl Shard {
         self.end(slot, &stream, door).await;
     }
 
-    /// Reads until the end, in turns of [`TURN`]: a client may always have more to be read, and take its answers at once, so that
-    /// nothing here would ever wait. Who has waited begins a new turn, and lone requests never give way on top of that.
+    /// The read loop. It yields after each [`TURN`], because a fast client might never make it wait. Any wait starts a
+    /// new turn, so single requests never pay for an extra yield.
     async fn read_on(self: &Rc<Self>, slot: u32, stream: &Rc<Stream>, mut received: Received) {
         let is_secured = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|own| own.tls.is_some());
         let mut arrived = clock::now();
@@ -104,7 +104,8 @@ impl Shard {
         }
     }
 
-    /// Waits for bytes from the client and appends them to `bytes`; how many, 0 at the end. Safe to cancel.
+    /// Waits for bytes from the client and appends them to `bytes`. Returns their number, or 0 at the end of the
+    /// stream. Safe to cancel.
     async fn read_some(
         self: &Rc<Self>,
         slot: u32,
@@ -115,7 +116,7 @@ impl Shard {
         if is_secured { self.read_records(slot, stream, bytes).await } else { stream.read(bytes).await }
     }
 
-    /// The client has ended the connection. It counts unless the client has closed its session, or the server had ended it.
+    /// Counts a dropped connection, unless the client closed its session or the server was closing the connection.
     fn count_drop(&self, slot: u32) {
         let state = &mut *self.state.borrow_mut();
         let Some(connection) = state.connections.get_mut(slot) else { return };
@@ -125,7 +126,7 @@ impl Shard {
         }
     }
 
-    /// The client has sent `len` bytes, which is a sign of life; the time.
+    /// Counts `len` received bytes as a heartbeat. Returns the current time.
     fn hear_client(&self, slot: u32, len: usize) -> Instant {
         let now = clock::now();
         let state = &mut *self.state.borrow_mut();
@@ -136,7 +137,7 @@ impl Shard {
         now
     }
 
-    /// As [`Stream::read`], of a secured connection: waits until records have brought something.
+    /// [`Stream::read`] for a TLS connection: waits until there is plaintext.
     async fn read_records(self: &Rc<Self>, slot: u32, stream: &Stream, bytes: &mut Vec<u8>) -> std::io::Result<usize> {
         loop {
             // An idle connection owns no buffer.
@@ -147,11 +148,11 @@ impl Shard {
             }
             match self.open_records(slot, &records, bytes) {
                 None => return Ok(0),
-                // A part of a record, or something of the protocol's own, which may want an answer.
+                // A partial record, or a TLS protocol message that may need a reply.
                 Some(0) => {
                     self.clone().end_turn();
                     if !has_waited {
-                        // Records may be empty, and come without end.
+                        // A client can send empty records forever.
                         yield_now().await;
                     }
                 }
@@ -160,8 +161,9 @@ impl Shard {
         }
     }
 
-    /// Waits until the connection need not pause any more. While only the client keeps it waiting, its requests are read ahead:
-    /// its pings are among them, and it may want to send them all before it takes an answer. Then this ends after every read.
+    /// Waits until the connection can resume. If only unsent responses block it, reads ahead and returns after each
+    /// read. The input contains the client's pings, and the client may send all its requests before it reads a
+    /// response.
     async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_secured: bool, received: &mut Received) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
             connection.set_read_ahead(received.len());
@@ -180,7 +182,7 @@ impl Shard {
         }
     }
 
-    /// Waits as long as `is_paused` holds for the connection, and its end has not begun.
+    /// Waits while `is_paused` holds and the connection is not closing.
     async fn paused_while(&self, slot: u32, is_paused: impl Fn(&Connection) -> bool) {
         poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
@@ -195,7 +197,7 @@ impl Shard {
         .await;
     }
 
-    /// Waits until the replica has taken what was collected for it.
+    /// Waits until the outgoing batch is handed to the replica.
     async fn sent(&self) {
         let mut is_first = true;
         poll_fn(|cx| {
@@ -210,7 +212,7 @@ impl Shard {
         .await;
     }
 
-    /// The connection is over: what it left behind goes, once its last answer is sent.
+    /// Waits for the last response to be sent, then releases the connection's resources.
     async fn end(self: Rc<Self>, slot: u32, stream: &Stream, door: Door) {
         let _ = timeout(self.options.drain_timeout, self.last_words_sent(slot)).await;
         while !self.state.borrow_mut().watches.drop_some(State::watcher(slot), WATCHES_AT_ONCE) {
@@ -218,11 +220,11 @@ impl Shard {
         }
         let is_orderly = {
             let state = &mut *self.state.borrow_mut();
-            // Reads behind its last writes may have left more.
+            // Reads queued after the last writes may have set more watches.
             state.watches.drop_watcher(State::watcher(slot));
             state.connections.remove(slot).is_some_and(|mut connection| {
                 if let Some(tls) = connection.tls.as_mut().filter(|_| !connection.is_writing) {
-                    // What does not go now is not worth waiting for.
+                    // Best effort: these records are not worth waiting for.
                     let _ = stream.try_write(&tls.last_records());
                 }
                 state.outgoing.items.extend(connection.unheard());
@@ -234,14 +236,14 @@ impl Shard {
         self.clone().end_turn();
         self.shared.left(self.number, stream.peer().ip(), door);
         if is_orderly {
-            // What the client sent in the meantime would turn our end into a reset, which could overtake our last words:
-            // so they are followed by our end alone, and by the rest when the client has ended, too, or had time to.
+            // Closing with unread input causes a TCP reset, which could overtake the last response. So close only the
+            // write side, and discard input until the client closes or `LINGER` passes.
             stream.shutdown_write();
             let mut ignored = Vec::new();
             let ended = async {
                 while matches!(stream.read(&mut ignored).await, Ok(1..)) {
                     ignored.clear();
-                    // There may always be more, and our patience ends only when others have their turn.
+                    // The input may never end, and the timeout can only fire if this task yields.
                     yield_now().await;
                 }
             };
@@ -250,7 +252,7 @@ impl Shard {
         stream.shutdown();
     }
 
-    /// Waits until a connection that ends has sent its last answer.
+    /// Waits until a closing connection has sent its last response.
     async fn last_words_sent(&self, slot: u32) {
         poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
@@ -267,7 +269,7 @@ impl Shard {
         .await;
     }
 
-    /// Sends what a connection has to be told, with one system call if the kernel takes it all.
+    /// Sends a connection's output, with one system call if the kernel accepts it all.
     pub(super) fn flush(self: Rc<Self>, slot: u32) {
         let state = &mut *self.state.borrow_mut();
         let Some(connection) = state.connections.get_mut(slot) else {
@@ -299,7 +301,7 @@ impl Shard {
                     Self::all_said(connection);
                     return;
                 }
-                // More than is sealed at once: the writer goes on.
+                // More plaintext remains to be sealed. The writer task sends it.
             }
             Ok(len) => drop(unsent.drain(..len)),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -316,8 +318,8 @@ impl Shard {
         spawn_local(async move { shard.write_on(slot, stream).await });
     }
 
-    /// Sends all of it. The client's pings may wait behind requests that are not read yet: that it takes its answers counts as a
-    /// sign of life, too.
+    /// Sends all of `bytes`. Progress counts as a heartbeat, because the client's pings may be stuck after unread
+    /// requests.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;
@@ -330,20 +332,20 @@ impl Shard {
         Ok(())
     }
 
-    /// The kernel has all that the connection had to be told: its reader goes on, or ends it.
+    /// Called when all output has reached the kernel. The reader then resumes or closes the connection.
     pub(super) fn all_said(connection: &mut Connection) {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // The reader waits for the client, which need not send anything behind its `closeSession`, nor end by itself. It
-            // takes the connection and its watches away before the client sees our end.
+            // Wake the reader, because after `closeSession` the client need not send anything or disconnect. The reader
+            // removes the connection and its watches before the client sees the close.
             connection.stream.shutdown_read();
         } else {
             connection.wake_reader();
         }
     }
 
-    /// Sends the rest as the client takes it.
+    /// The writer task: sends the remaining output as the client reads it.
     async fn write_on(self: Rc<Self>, slot: u32, stream: Rc<Stream>) {
         loop {
             let bytes = {
@@ -360,7 +362,7 @@ impl Shard {
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent());
-                // It may wait here for long, and has up to twice the room that it needs.
+                // The buffer may be held for a long time, and its capacity can be twice its length.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
                 connection.book_held();
@@ -381,8 +383,8 @@ impl Shard {
     }
 }
 
-/// When the turn ends of a connection that goes on at `now`. Whoever has waited has let others in, and begins a new one; whoever
-/// has not, and whose turn is over, lets them in here.
+/// Returns the end of the connection's turn. A task that has waited starts a new turn. Otherwise it yields here if its
+/// turn is over.
 async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant {
     if has_waited {
         return now + TURN;
@@ -394,12 +396,12 @@ async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant
     clock::now() + TURN
 }
 
-/// How long a connection may keep the shard busy while others wait: long enough for thousands of short requests, so that giving
-/// way, which takes some microseconds, costs them next to nothing.
+/// How long one connection may occupy the shard. It is enough for thousands of short requests, so the microseconds
+/// spent yielding are negligible.
 const TURN: Duration = Duration::from_millis(1);
 
-/// Watches of a connection that are forgotten before others have their turn: some 0.3 ms.
+/// Watches removed between two yields, which takes about 0.3 ms.
 const WATCHES_AT_ONCE: usize = 1000;
 
-/// How long the client of a connection that we end may take to end it, too.
+/// How long to wait for the client to close its side after the server has closed.
 const LINGER: Duration = Duration::from_secs(1);

@@ -1,9 +1,7 @@
-//! Things by small number, in one array: a shard's connections. A number is used again after its thing is gone, each time
-//! with the next generation.
+//! A slab for a shard's connections. A freed slot is reused with the next generation.
 
 use crate::replica::message::ConnectionId;
 
-/// See the file's page.
 #[derive(Debug)]
 pub(in crate::server) struct Slots<T> {
     slots: Vec<Slot<T>>,
@@ -23,7 +21,7 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// Puts in what `make` makes of the slot's number and generation; the number.
+    /// Inserts `make(slot, generation)` and returns the slot.
     pub(in crate::server) fn insert(&mut self, make: impl FnOnce(u32, u32) -> T) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { generation: 0, thing: None });
@@ -36,24 +34,20 @@ impl<T> Slots<T> {
         slot
     }
 
-    /// Takes out.
     pub(in crate::server) fn remove(&mut self, slot: u32) -> Option<T> {
         let thing = self.slots.get_mut(slot as usize)?.thing.take()?;
         self.free.push(slot);
         Some(thing)
     }
 
-    /// What is there.
     pub(in crate::server) fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
         self.slots.get_mut(slot as usize)?.thing.as_mut()
     }
 
-    /// All that are there.
     pub(in crate::server) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..).zip(&self.slots).filter_map(|(slot, entry)| Some((slot, entry.thing.as_ref()?)))
     }
 
-    /// All that are there, to change.
     pub(in crate::server) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
         (0..).zip(&mut self.slots).filter_map(|(slot, entry)| Some((slot, entry.thing.as_mut()?)))
     }

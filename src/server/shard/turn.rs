@@ -1,4 +1,4 @@
-//! What a turn has answered, until its answers are given to the sockets: only then is it known how long each took.
+//! Tracks a turn's responses until they are written to the sockets, when their latency is known.
 //!
 //! Requests that came together are one entry, so that a pipelined read costs a comparison and an addition here. See
 //! [`crate::latency`] for what is measured.
@@ -8,10 +8,9 @@ use crate::latency::Stage;
 use crate::time::Instant;
 use crate::wire::op::OpCode;
 
-/// Room that is kept from one turn to the next, in entries; a turn that needs more gives it back.
+/// Capacity that is kept between turns, in entries.
 const KEEP: usize = 4096;
 
-/// See the file's page.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     answered: Vec<Answered>,
@@ -19,7 +18,7 @@ pub(super) struct Turn {
     pub(super) bytes: usize,
 }
 
-/// Answers that share all their times.
+/// Responses with identical timestamps.
 #[derive(Debug)]
 struct Answered {
     slot: u32,
@@ -30,7 +29,7 @@ struct Answered {
 }
 
 impl Turn {
-    /// A request that came at `received` has an answer, which was ready at `ready`.
+    /// Records the response to a request that arrived at `received`.
     pub(super) fn answered(&mut self, slot: u32, op: OpCode, received: Instant, ready: Instant) {
         match self.answered.last_mut() {
             Some(last) if (last.slot, last.op, last.received, last.ready) == (slot, op, received, ready) => {
@@ -40,19 +39,18 @@ impl Turn {
         }
     }
 
-    /// All answers of the turn so far are ready now.
+    /// Sets the ready time of all responses so far.
     pub(super) fn ready(&mut self, now: Instant) {
         self.answered.iter_mut().for_each(|answered| answered.ready = now);
     }
 
-    /// Whether it has answered nothing.
     pub(super) fn is_empty(&self) -> bool {
         self.answered.is_empty()
     }
 }
 
 impl State {
-    /// The turn's answers are given to the sockets, each connection's when [`Connection::given`](super::Connection) says.
+    /// Records the turn's latencies after the flush. Each ends at [`Connection::given`](super::Connection).
     pub(super) fn measure_turn(&mut self) {
         let Self { turn, rounds, connections, stats, .. } = self;
         for Answered { slot, op, count, received, ready } in turn.answered.drain(..) {

@@ -1,6 +1,8 @@
-//! Four-letter words: what a shard can answer alone it answers at once; for the others it asks the replica, which asks every
-//! shard and hands all the parts back. What has to be read from files, or is long, is written on a thread of its own: a shard waits for no
-//! disk, and its clients do not wait for a list of all connections. Who else asks meanwhile shares the next answer: see [`super::askers`].
+//! Four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which collects a
+//! part from every shard.
+//!
+//! Output that is long or needs file access is built on a helper thread, so that it does not delay the shard's clients.
+//! Requests that arrive meanwhile share the next run: see [`super::askers`].
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -27,7 +29,7 @@ use crate::tree::Version;
 use super::connection::{Connection, Queued, Stage};
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
-/// What a shard counts since the server started, or `srst`.
+/// A shard's metrics since startup or the last `srst`.
 #[derive(Clone, Debug)]
 pub(super) struct ShardStats {
     pub(super) figures: Figures,
@@ -75,7 +77,7 @@ impl Default for ShardStats {
     }
 }
 
-/// Bytes in front of each frame that tell its length. Apache's sizes leave them out.
+/// Size of a frame's length prefix. Apache's size metrics exclude it.
 pub(super) const LENGTH_FIELD_LEN: usize = 4;
 
 impl ShardStats {
@@ -97,29 +99,29 @@ struct ShardPart {
     watched: Vec<(SessionId, Vec<Box<str>>)>,
 }
 
-/// What an answer is written from. Another thread can write it: what it tells of files takes as long as the disk does, and a list of all
-/// connections or watches takes long, too.
+/// The input for a command's output. It can move to another thread, because reading files and listing all connections
+/// or watches is slow.
 struct Answer {
     word: Word,
-    /// What the shard knows without asking.
+    /// The data that the shard has locally.
     status: Status,
     version: Version,
-    /// When this server began to do what it does.
+    /// When the server took its current role.
     since: Instant,
-    /// What the replica and all shards have told, if the word needs it.
+    /// The reports of the replica and all shards, if the command needs them.
     gathered: Option<Arc<Gathered>>,
     about: Arc<About>,
     connections_rejected: u64,
     handshakes: u64,
 }
 
-/// Whether another thread has to write the answer to a word.
+/// Whether the command's output must be built on a helper thread.
 fn takes_long(word: Word) -> bool {
     let needs = admin::needs(word);
     needs.memory || needs.dir_bytes || needs.monitor || needs.connections || needs.sessions || needs.watches
 }
 
-/// What has to be asked of the replica and of all shards for a word.
+/// The data that a command needs from the replica and all shards.
 fn question(word: Word) -> Option<Question> {
     match word {
         Word::Ruok
@@ -140,7 +142,7 @@ fn question(word: Word) -> Option<Question> {
 }
 
 impl Shard {
-    /// Tells an answer to all who have asked for it. Others have their turn after each of them, because it may be long.
+    /// Sends the output to all its recipients. Yields after each, because the output may be long.
     pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: String) {
         let askers = self.state.borrow_mut().end_word(self, ticket);
         let shard = self.clone();
@@ -155,7 +157,7 @@ impl Shard {
 }
 
 impl State {
-    /// A four-letter word has come from the connection in `slot`.
+    /// Handles a four-letter command from the connection in `slot`.
     pub(super) fn word(&mut self, shard: &Shard, slot: u32, word: Word, argument: &[u8]) {
         self.stats.packets_received += 1;
         if !shard.options.words.allows(word) {
@@ -180,7 +182,7 @@ impl State {
         self.begin_word(shard, word);
     }
 
-    /// The answer to a word, if there is nothing to be asked or read for it.
+    /// The command's output, if it needs neither the replica nor files.
     fn answer_at_once(&self, shard: &Shard, word: Word) -> Option<String> {
         let status = || self.status_of_one(shard, word);
         match word {
@@ -191,10 +193,10 @@ impl State {
         }
     }
 
-    /// Begins the next answer to a word, if somebody waits for it and none is worked on.
+    /// Starts the next run of a command, if a connection is waiting and no run is in progress.
     fn begin_word(&mut self, shard: &Shard, word: Word) {
         let Some(ticket) = self.askers.begin(word) else { return };
-        // Whoever has waited may find that clients are not served any more.
+        // The server may have stopped serving while these connections waited.
         if let Some(text) = self.answer_at_once(shard, word) {
             self.say_to_all(shard, ticket, &text);
             return;
@@ -205,14 +207,14 @@ impl State {
         }
     }
 
-    /// The answer to a word is there: who gets it. The next one is begun for those who have asked since.
+    /// Completes a run and returns its recipients. Starts the next run for requests that arrived meanwhile.
     fn end_word(&mut self, shard: &Shard, ticket: u32) -> Vec<ConnectionId> {
         let Some((word, askers)) = self.askers.end(ticket) else { return Vec::new() };
         self.begin_word(shard, word);
         askers
     }
 
-    /// Tells a short answer to all who have asked for it.
+    /// Sends a short output to all its recipients.
     fn say_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
         self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
     }
@@ -254,7 +256,7 @@ impl State {
         }))
     }
 
-    /// All that was asked for a word is there: its answer is written.
+    /// Builds a command's output once all data is gathered.
     pub(super) fn answer_word(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
         let Some(word) = self.askers.word(ticket) else { return };
         let answer = Answer {
@@ -273,7 +275,7 @@ impl State {
         }
         let inbox = self.inbox.clone();
         let started = limits::spawn_thread("zoo-words", None, move || {
-            // A shard that has ended wants no answer.
+            // The send fails only if the shard has stopped.
             let _ = inbox.send_blocking(ToShardInbox::Text(ticket, answer.write()));
         });
         if let Err(error) = started {
@@ -282,7 +284,7 @@ impl State {
         }
     }
 
-    /// What this shard knows of the server without asking.
+    /// The part of the server's status that this shard has locally.
     fn status_of_one(&self, shard: &Shard, word: Word) -> Status {
         let (about, shared) = (&shard.options.about, &shard.shared);
         let mut status = Status {
@@ -313,7 +315,7 @@ impl State {
         status
     }
 
-    /// Says the last words to a connection.
+    /// Sends `text`, then closes the connection.
     fn say(&mut self, slot: u32, text: &str) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.out.extend_from_slice(text.as_bytes());
@@ -323,7 +325,7 @@ impl State {
         }
     }
 
-    /// The same, if it is still there.
+    /// Like `say`, if the connection still exists.
     fn say_to(&mut self, id: ConnectionId, text: &str) {
         if self.connection(id).is_some() {
             self.say(id.slot, text);
@@ -332,7 +334,7 @@ impl State {
 }
 
 impl Answer {
-    /// The text. Takes as long as the files do that it tells of.
+    /// Builds the output. May block on file access.
     fn write(mut self) -> String {
         self.read_files();
         if let Some(gathered) = self.gathered.take() {
@@ -341,7 +343,7 @@ impl Answer {
         admin::answer(self.word, &self.status)
     }
 
-    /// Reads from files what the word tells of them.
+    /// Reads the values that come from the file system.
     fn read_files(&mut self) {
         let needs = admin::needs(self.word);
         let memory = |(resident, most): (u64, u64)| MemoryStatus {
@@ -361,7 +363,7 @@ impl Answer {
         }
     }
 
-    /// Adds what the replica and all shards have told.
+    /// Merges the reports of the replica and all shards.
     fn add(&mut self, gathered: &Gathered) {
         let (word, status) = (self.word, &mut self.status);
         let mut stats = ShardStats::default();
@@ -394,7 +396,7 @@ impl Answer {
             stats.stages.merge(&gathered.replica.stages);
             stats.figures.add_latency(Latency::Read, &stats.operations.of_kind(Kind::Read));
             stats.figures.add_latency(Latency::Update, &stats.operations.of_kind(Kind::Update));
-            // All of them: that a server alone proposes nothing is told by a count of nothing, as Apache does it.
+            // Include empty milestones: a standalone server reports them with a count of 0, as Apache does.
             let nothing = Histogram::default();
             for &milestone in Milestone::ALL {
                 let values = gathered.replica.milestones.get(milestone).unwrap_or(&nothing);
@@ -414,11 +416,11 @@ impl Answer {
         status.monitor.auth_failed = stats.auth_failed;
         status.monitor.global_sessions = gathered.replica.session_count;
         status.digests = gathered.replica.digests.clone();
-        // It may lead or follow another by now; the word tells of one moment.
+        // The role may have changed since. Use the reported one, so that the output is consistent.
         if let Some(ensemble) = &gathered.replica.ensemble {
             status.server.mode = mode(ensemble.standing);
             if ensemble.standing == Standing::Leading {
-                // A leader stands at the start of its epoch before its first transaction, as Apache's does.
+                // Before its first transaction, a leader reports the start of its epoch, as in Apache.
                 status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
             }
             status.ensemble = Some(ensemble_status(ensemble, &gathered.replica, self.since));
@@ -449,12 +451,12 @@ fn mode(standing: Standing) -> Mode {
         Standing::Leading => Mode::Leader,
         Standing::Following => Mode::Follower,
         Standing::Observing => Mode::Observer,
-        // Who is looking answers no word that tells its mode.
+        // A looking server answers no command that reports the mode.
         Standing::ReadOnly | Standing::Looking => Mode::ReadOnly,
     }
 }
 
-/// What does not change while the server runs, except for what a reconfiguration changes.
+/// The server's static information, updated with any reconfiguration.
 fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     let mut told = about.told.clone();
     let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -470,8 +472,7 @@ fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     told
 }
 
-/// `since`: when this server began to do what it does.
-/// Counters of a member of an ensemble; nothing of the kind happens on a server that stands alone.
+/// Adds the counters of an ensemble member. They are all 0 on a standalone server.
 fn add_ensemble_figures(figures: &mut Figures, ensemble: Option<&EnsembleReport>) {
     let SyncCounts { diffs, snapshots, revalidations } = ensemble.map(|ensemble| ensemble.syncs).unwrap_or_default();
     let commits = ensemble.map_or(0, |ensemble| ensemble.commits);
