@@ -1,48 +1,49 @@
-//! Spares the other cores glommio's memory barrier.
+//! Disables glommio's memory barrier, which interrupts the other cores.
 //!
-//! Before each sleep glommio makes every core that runs a thread of this process pass a barrier: membarrier(2) interrupts them all and
-//! waits for them. So each of N executors disturbs the N - 1 others whenever it has nothing to do, and on a virtual machine it waits
-//! until the host lets the other processor run, which may be milliseconds. A lone write has three such sleeps on its way.
+//! Before each sleep glommio calls membarrier(2), which interrupts every core that runs a thread of this process and
+//! waits for it. So each executor disturbs all others whenever it becomes idle. On a virtual machine it may wait
+//! milliseconds for the host to schedule the other processor. A single write involves three such sleeps.
 //!
-//! The barrier is there for wake-ups that come from other threads through glommio's own wakers, channels and blocking calls, none of which
-//! are used here: who wakes an executor from outside rings its bell (`bell.rs`), which brings its own order. The library
-//! has no switch for it, so the call is answered for the kernel, by a filter of this thread's system calls (seccomp): this one call with
-//! this one command succeeds at once and does nothing, everything else passes.
+//! The barrier protects cross-thread wake-ups through glommio's wakers, channels and blocking calls. This crate uses
+//! none of them: other threads ring the executor's bell (`bell.rs`), which has its own memory ordering. glommio has no
+//! option to disable the barrier, so a seccomp filter makes this one command succeed without effect. All other system
+//! calls are unaffected.
 //!
-//! Medians of six measurements in turn on a virtual machine of a busy host, without and with it: one write at a time, mean 1072 and 730 us,
-//! p90 2455 and 1042 us; four at a time, p90 3495 and 1735 us.
+//! Measured on a virtual machine on a busy host (medians of six alternating runs). With one write at a time, the filter
+//! lowers the mean from 1072 to 730 us and p90 from 2455 to 1042 us. With four at a time, it lowers p90 from 3495 to
+//! 1735 us.
 
 use std::io;
 
 /// `MEMBARRIER_CMD_PRIVATE_EXPEDITED` of linux/membarrier.h, which is what glommio calls.
 const PRIVATE_EXPEDITED: u32 = 1 << 3;
 
-/// How a filter knows the machine's system calls from those of another kind (linux/audit.h).
+/// The architecture id by which the filter recognizes native system calls (linux/audit.h).
 #[cfg(target_arch = "x86_64")]
 const ARCHITECTURE: u32 = 0xc000_003e;
 #[cfg(target_arch = "aarch64")]
 const ARCHITECTURE: u32 = 0xc000_00b7;
-/// No machine's: all calls pass.
+/// Matches no architecture, so all calls pass.
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const ARCHITECTURE: u32 = 0;
 
-/// Where linux/seccomp.h has the call's number, its architecture and the lower half of its first argument, on machines that begin with the
-/// lower half.
+/// Offsets in `seccomp_data` (linux/seccomp.h) of the call's number, its architecture, and the lower half of its first
+/// argument on little-endian machines.
 const NUMBER_AT: u32 = 0;
 const ARCHITECTURE_AT: u32 = 4;
 const COMMAND_AT: u32 = 16;
 
-/// From now on this thread, and threads that it starts, disturb nobody with that barrier.
+/// Disables the barrier for this thread and the threads that it starts.
 ///
 /// # Errors
-/// Where filters are forbidden (a container's own, an old kernel): then all is as slow as before.
+/// If a container or an old kernel forbids filters. The barrier then stays active, which is only slower.
 pub(super) fn spare_others() -> io::Result<()> {
-    // An error of number 0 is success.
+    // An errno of 0 means success.
     answer_for_kernel(libc::SYS_membarrier, Some(PRIVATE_EXPEDITED), 0)
 }
 
-/// From now on `call`, if its first argument is `command` or whatever that is, never reaches the kernel from this thread nor from threads that it
-/// starts: it ends with `errno`.
+/// Makes `call` return `errno` without running, in this thread and the threads that it starts. If `command` is given,
+/// the first argument must match it.
 ///
 /// # Errors
 /// As [`spare_others`].
@@ -53,7 +54,7 @@ pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno:
     conditions.extend(command.map(|command| (COMMAND_AT, command)));
     let mut program = Vec::new();
     for (at, (place, value)) in conditions.iter().enumerate() {
-        // To the last instruction, over the other conditions and the answer.
+        // On a mismatch, jump to the last instruction, which allows the call.
         let otherwise = 2 * (conditions.len() - at - 1) + 1;
         program.push(instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, *place));
         program.push(instruction(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, otherwise as u8, *value));
@@ -63,11 +64,12 @@ pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno:
     let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
     // SAFETY: the calls take numbers and a program that lives as long as they run and is only read.
     unsafe {
-        // Without privileges a thread may filter its calls only if it renounces gaining any by exec, which none here does.
+        // An unprivileged thread must give up gaining privileges through exec before it installs a filter. No thread
+        // here needs that.
         if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 {
             return Err(io::Error::last_os_error());
         }
-        // SPEC_ALLOW: before Linux 5.16 a filtered thread was otherwise slowed down by mitigations meant for prisoners.
+        // Without SPEC_ALLOW, Linux before 5.16 slows a filtered thread with mitigations meant for sandboxes.
         let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
         if libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) != 0 {
             return Err(io::Error::last_os_error());
@@ -90,7 +92,7 @@ mod tests {
 
     #[test]
     fn only_that_barrier_is_answered_for_the_kernel_and_only_on_this_thread() {
-        // The kernel refuses these flags, so an answer without an error is not the kernel's.
+        // The kernel rejects these flags, so a success must come from the filter.
         let wrong_flags = u32::MAX;
         let known = membarrier(0, 0).expect("the kernel has barriers");
         assert_ne!(known & i64::from(PRIVATE_EXPEDITED), 0);

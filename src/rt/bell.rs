@@ -1,8 +1,8 @@
-//! A doorbell: how one thread tells another, which may be asleep in its ring, that there is something to look at.
+//! A doorbell wakes a thread that may be sleeping in its io_uring.
 //!
-//! A bell has [`SLOTS_MAX`] slots, one for each thing that its owner may wait for, kept as bits of one word. To wake a slot
-//! is to set its bit and, only if the owner said that it is about to sleep (`armed`), to write to a file descriptor that the
-//! owner's ring watches. The owner arms, looks at the bits once more, and only then sleeps:
+//! A bell has [`SLOTS_MAX`] slots, one per event source, stored as the bits of one word. Waking a slot sets its bit. If
+//! the owner is about to sleep (`armed`), the waker also writes to a file descriptor that the owner's ring polls. The
+//! owner arms the bell, checks the bits again, and only then sleeps:
 //!
 //! ```text
 //!   owner                         anyone
@@ -11,8 +11,8 @@
 //!   sleep until the descriptor
 //! ```
 //!
-//! Both sides write first and read second, all sequentially consistent, so at least one of them sees the other: no wake-up
-//! is lost, and a burst costs one system call. A ring too many is harmless: the owner wakes, finds nothing, sleeps again.
+//! Both sides write first and read second, with sequential consistency, so at least one sees the other's write. No
+//! wake-up is lost, and a burst costs one system call. A spurious wake-up is harmless.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -24,14 +24,14 @@ use socket2::{Domain, Socket, Type};
 /// Slots of one bell.
 pub(crate) const SLOTS_MAX: u32 = u64::BITS;
 
-/// The end that is rung, shared by everybody who may ring it.
+/// Shared by the owner and all threads that wake it.
 pub(crate) struct Bell {
     bits: AtomicU64,
     armed: AtomicBool,
     button: Button,
 }
 
-/// What is written to when the owner sleeps.
+/// The descriptor that wakes a sleeping owner.
 enum Button {
     /// One end of a socket pair: glommio reads the other as it reads any socket.
     Socket(Socket),
@@ -40,7 +40,7 @@ enum Button {
 }
 
 impl Bell {
-    /// A bell for an executor, and the end of the pair on which the executor hears it.
+    /// Creates a bell for an executor. Also returns the socket that the executor reads.
     pub(crate) fn for_executor() -> io::Result<(Arc<Self>, Socket)> {
         let (button, ear) = Socket::pair(Domain::UNIX, Type::STREAM, None)?;
         button.set_nonblocking(true)?;
@@ -73,7 +73,7 @@ impl Bell {
         }
     }
 
-    /// Owner: about to sleep. False if there is something to look at, and then it must not.
+    /// Owner: call before sleeping. Returns false if a slot is set, and the owner must then stay awake.
     pub(crate) fn arm(&self) -> bool {
         self.armed.store(true, Ordering::SeqCst);
         if self.bits.load(Ordering::SeqCst) == 0 {
@@ -89,17 +89,17 @@ impl Bell {
         self.armed.load(Ordering::SeqCst)
     }
 
-    /// Owner: awake again.
+    /// Owner: call after waking.
     pub(crate) fn disarm(&self) {
         self.armed.store(false, Ordering::SeqCst);
     }
 
-    /// Owner: the slots to look at, cleared.
+    /// Owner: returns and clears the set slots.
     pub(crate) fn take(&self) -> u64 {
         if self.bits.load(Ordering::SeqCst) == 0 { 0 } else { self.bits.swap(0, Ordering::SeqCst) }
     }
 
-    /// Owner: the descriptor that becomes readable (an eventfd's; a pair is read at its other end).
+    /// Owner: the eventfd to poll. Panics for an executor's bell, which uses a socket pair.
     pub(crate) fn event_fd(&self) -> i32 {
         match &self.button {
             Button::Event(fd) => fd.as_raw_fd(),
@@ -107,7 +107,7 @@ impl Bell {
         }
     }
 
-    /// Owner: makes the eventfd silent again.
+    /// Owner: resets the eventfd.
     pub(crate) fn silence(&self) {
         let mut count = [0_u8; 8];
         // SAFETY: `count` is 8 writable bytes, which is what a read of an eventfd asks for. A failure (EAGAIN: it was silent

@@ -1,11 +1,12 @@
-//! The two clocks, read here and nowhere else. A reading costs some tens of nanoseconds: take one a turn, not one a request.
+//! The monotonic clock and the wall clock, which are only read here. A read costs tens of nanoseconds, so read once per
+//! turn, not per request.
 
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::time::{Instant, WallTime};
 
-/// Now, on the monotonic clock, in microseconds since this process first asked. Never goes back, on no thread.
+/// Monotonic time in microseconds since the first call in this process. It never decreases, even across threads.
 ///
 /// The clock is `CLOCK_BOOTTIME`, which also counts the time that the machine was suspended. `CLOCK_MONOTONIC`, which `std` reads, does
 /// not: a leader would wake up and believe that it still leads.
@@ -23,7 +24,7 @@ fn boot_time_us() -> u64 {
     time.tv_sec.cast_unsigned() * 1_000_000 + time.tv_nsec.cast_unsigned() / 1000
 }
 
-/// Now, as the world counts. May jump either way; 0 if it is before 1970.
+/// Wall-clock time. It may jump in either direction, and is 0 before 1970.
 pub fn wall() -> WallTime {
     let passed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     WallTime(i64::try_from(passed.as_millis()).unwrap_or(i64::MAX))

@@ -1,4 +1,4 @@
-//! Two names of one file system change places in one step.
+//! Atomically swaps two paths on one file system.
 
 use std::ffi::CString;
 use std::fs;
@@ -6,15 +6,15 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Puts `new` in the place of `old`, and `old` in that of `new`: at every moment there is a file or folder at both. Where the file system
-/// cannot do this, `old` is away for a moment.
+/// Swaps `new` and `old`, so that both paths exist at all times. If the file system cannot swap atomically, `old` is
+/// briefly missing.
 ///
 /// # Errors
-/// As the system's.
+/// If a rename fails.
 pub fn exchange(new: &Path, old: &Path) -> io::Result<()> {
     let [from, to] = [new, old].map(|path| CString::new(path.as_os_str().as_bytes()));
     let (from, to) = (from?, to?);
-    // SAFETY: both are strings that end with a zero, and live until the call returns.
+    // SAFETY: both strings are NUL-terminated and live until the call returns.
     let result =
         unsafe { libc::renameat2(libc::AT_FDCWD, from.as_ptr(), libc::AT_FDCWD, to.as_ptr(), libc::RENAME_EXCHANGE) };
     if result == 0 {

@@ -1,21 +1,20 @@
-//! One glommio executor on a thread of its own, and what its tasks may do: spawn, sleep, give way, be woken from outside.
+//! A glommio executor on its own thread. Its tasks can spawn, sleep, yield and be woken by other threads.
 //!
-//! glommio 0.9.0 is treated as a guest (its quirks are in its source, `executor/mod.rs` and `sys/uring.rs`):
+//! This module works around the following quirks of glommio 0.9.0 (see its `executor/mod.rs` and `sys/uring.rs`):
 //!
 //! - It can park with tasks ready to run when its preemption timer completes at the wrong moment. So the timer is long,
 //!   every task is in the one default queue, and a ticker bounds what a lost wake-up could still cost.
-//! - Its own wakers may be sent to other threads but are slow there, and were a source of bugs: nothing here uses them. Other
-//!   threads ring the executor's bell (`bell.rs`), which a task hears on a socket like any other.
-//! - It looks at its rings only when no task is ready. A task with much to do must [`yield_now`], which goes through the
-//!   ring; a mere "pending once" would keep the sockets waiting.
-//! - Before each sleep it has the other cores interrupted, for the sake of such wakers: see `barrier.rs`.
+//! - Its wakers are slow across threads and have caused bugs there. Other threads ring the executor's bell (`bell.rs`)
+//!   instead, which a task reads as an ordinary socket.
+//! - It polls its rings only when no task is ready. A busy task must call [`yield_now`], which goes through the ring.
+//!   Returning `Pending` once would still starve the sockets.
+//! - Before each sleep it interrupts the other cores to support cross-thread wakers: see `barrier.rs`.
 //! - Its first sleep stalls for tens of milliseconds (membarrier registration): paid in [`spawn`] before it returns.
 //! - Dropping an executor does not drop its tasks: at the end every task made with [`spawn_local`] is cancelled and dropped
 //!   here, so that sockets are closed.
 //!
-//! A panic in a task ends the executor's thread; [`JoinHandle::join`] reports it. What the other tasks held is lost, not dropped:
-//! their connections are shut down all the same, and whoever depends on the executor is told by an [`Alarm`]. The server's
-//! binary ends on any panic.
+//! A panic in a task ends the executor's thread, and [`JoinHandle::join`] reports it. The other tasks are leaked, but
+//! their connections are shut down, and an [`Alarm`] notifies dependent threads. The server binary exits on any panic.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -44,27 +43,28 @@ use crate::rt::limits;
 use crate::rt::selftest::{UringError, check_io_uring};
 use crate::rt::socket;
 
-/// Choices for one executor. The defaults suit everything.
+/// Options of an executor. The defaults suit all uses.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Look at the rings for this long before sleeping. Costs a whole core; only where one is free, and only with a core to
-    /// pin to.
+    /// How long to poll the rings before sleeping. Spinning takes a whole core, so use it only when pinned to a free
+    /// one.
     pub spin: Duration,
-    /// How long a turn may last before glommio interrupts the queue. Long: see the file's page.
+    /// How long a turn may last before glommio preempts the queue. The module documentation explains why it is long.
     pub preempt: Duration,
-    /// The ticker's period: the most that a wake-up lost by glommio can cost.
+    /// The ticker's period, which bounds the delay from a wake-up that glommio loses.
     pub tick: Duration,
-    /// Entries of each ring. Above the completions of one turn, or glommio cuts turns short.
+    /// Entries per ring. Must exceed the completions of one turn, or glommio cuts turns short.
     pub ring_depth: usize,
-    /// Bytes that glommio locks for I/O buffers, three times. Sockets use none: the least it takes.
+    /// Bytes that glommio locks three times over for I/O buffers. Sockets use none, so the default is the minimum.
     pub io_memory: usize,
-    /// How long a turn on a contended core may be ([`limits::take_short_turns`]); the shorter, the sooner it runs once woken.
+    /// The scheduler time slice ([`limits::take_short_turns`]). On a contended core, a thread with a shorter slice runs
+    /// sooner after a wake-up.
     pub turn: Duration,
     /// Raised if the executor ends by a panic.
     pub alarm: Option<Alarm>,
 }
 
-/// What is done when a thread ends by a panic: tells those who would wait for it.
+/// A callback that runs when a thread panics, to notify the threads that depend on it.
 #[derive(Clone)]
 pub struct Alarm(Arc<dyn Fn() + Send + Sync>);
 
@@ -98,7 +98,7 @@ impl Drop for AlarmGuard {
     }
 }
 
-/// Shuts the thread's connections down if it panics: nobody else would, and their other ends would wait.
+/// Shuts down the thread's connections on a panic. Their peers would otherwise keep waiting.
 struct ShutAll;
 
 impl Drop for ShutAll {
@@ -136,10 +136,10 @@ pub enum StartError {
         name: String,
         /// The core asked for.
         core: usize,
-        /// The system's words.
+        /// The system's error message.
         message: String,
     },
-    /// Locked memory.
+    /// The limit of locked memory is too low.
     #[error("{name}: at least 512 KiB of locked memory are needed, the limit is {limit} bytes: raise it (ulimit -l)")]
     LockedMemory {
         /// Name of the executor.
@@ -147,12 +147,12 @@ pub enum StartError {
         /// RLIMIT_MEMLOCK.
         limit: u64,
     },
-    /// Anything else: no thread, no descriptors.
+    /// Any other failure, such as running out of threads or file descriptors.
     #[error("{name}: cannot start: {message}")]
     Other {
         /// Name of the executor.
         name: String,
-        /// The system's words.
+        /// The system's error message.
         message: String,
     },
 }
@@ -165,7 +165,7 @@ pub struct Panicked {
     pub name: String,
 }
 
-/// A running executor. Dropping it lets the executor run on.
+/// A running executor. Dropping the handle detaches it.
 #[derive(Debug)]
 pub struct JoinHandle {
     name: String,
@@ -201,10 +201,10 @@ where
     let thread = thread::Builder::new()
         .name(name.to_owned())
         .spawn(move || {
-            // The last thing that happens: connections end when the alarm was raised, so that whoever sees them end knows why.
+            // Dropped last: connections close after the alarm, so the cause is known by the time a peer sees the close.
             let _shut = ShutAll;
             let _guard = options.alarm.as_ref().map(Alarm::guard);
-            // Where it is forbidden all is as right, and slower.
+            // Without the filter the executor is correct, but slower.
             if let Err(error) = barrier::spare_others() {
                 tracing::debug!(%error, "cannot install a seccomp filter, so each sleep of {executor_name} interrupts the other cores");
             }
@@ -227,7 +227,7 @@ where
                 drop_all_tasks().await;
                 tick.cancel().await;
                 hear.cancel().await;
-                // A last turn: what the dropped tasks left in the rings is cancelled before the rings go.
+                // Run one more turn to cancel the dropped tasks' operations before the rings are destroyed.
                 glommio::timer::sleep(Duration::from_millis(1)).await;
                 Local::uninstall();
             });
@@ -254,7 +254,7 @@ fn build(name: &str, core: Option<usize>, options: &Options) -> Result<glommio::
         (glommio::GlommioError::ReactorError(glommio::ReactorErrorKind::MemLockLimit(limit, _)), _) => {
             StartError::LockedMemory { name: name.to_owned(), limit }
         }
-        // The same on its way through glommio's conversion to io::Error, which keeps the words only.
+        // The same error after glommio has converted it to io::Error, which keeps only the text.
         (glommio::GlommioError::IoError(error), _) if error.to_string().starts_with("MemLockLimit") => {
             let limit = limits::locked_memory().map_or(0, |limit| limit.soft);
             StartError::LockedMemory { name: name.to_owned(), limit }
@@ -304,8 +304,8 @@ pub async fn sleep(duration: Duration) {
     glommio::timer::sleep(duration).await;
 }
 
-/// Lets every other ready task run and the rings be looked at, then goes on. A few microseconds: the executor rings its own
-/// bell, because only an answer from the ring makes glommio look at it.
+/// Lets all other ready tasks run and the rings be polled. Takes a few microseconds: the executor rings its own bell,
+/// because glommio polls only when tasks wait for a completion.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -320,20 +320,20 @@ pub async fn yield_now() {
     .await;
 }
 
-/// The work of a task since the rings were looked at. Two futures of one task may wake each other for ever: each waits, and yet the executor
-/// never runs out of ready tasks.
+/// Tracks how long a task has run since the rings were last polled. Two futures in one task can wake each other
+/// forever, so that the executor never becomes idle and never polls.
 #[derive(Debug, Default)]
 pub struct Shift {
     worked: Duration,
-    /// [`Local::looks`] when it began.
+    /// The value of [`Local::looks`] when the measurement began.
     looks: u64,
 }
 
 impl Shift {
-    /// A task that works longer than this gives way.
+    /// A task yields after running this long.
     const MAX: Duration = Duration::from_millis(1);
 
-    /// The task has worked for so long. Gives way if that is much since the rings were looked at; whether it did.
+    /// Adds `duration` to the run time and yields if that reaches the limit. Returns whether it yielded.
     pub async fn worked(&mut self, duration: Duration) -> bool {
         let looks = Local::current().looks.get();
         if std::mem::replace(&mut self.looks, looks) != looks {
@@ -349,7 +349,7 @@ impl Shift {
     }
 }
 
-/// The future's output, and whether it had to be waited for. If not, nobody else has run meanwhile, and no ring was looked at.
+/// Returns the future's output and whether it was ever pending. If not, no other task ran and no ring was polled.
 pub async fn waiting<T>(future: impl Future<Output = T>) -> (T, bool) {
     let mut future = pin!(future);
     let mut has_waited = false;
@@ -379,9 +379,9 @@ fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
     glommio::spawn_local_into(future, queue).unwrap_or_else(|error| panic!("the current queue is gone: {error}"))
 }
 
-/// The slot on which everybody waits who waits for room in a full inbox.
+/// The slot for tasks that wait for space in a full inbox.
 const ROOM_SLOT: u32 = 0;
-/// The slot on which everybody waits who gave way.
+/// The slot for tasks that have yielded.
 const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
@@ -390,21 +390,21 @@ thread_local! {
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
 }
 
-/// What belongs to the executor of this thread.
+/// The state of this thread's executor.
 pub(crate) struct Local {
     bell: Arc<Bell>,
     slots: RefCell<Slots>,
     room: RefCell<Vec<Waker>>,
     yielding: RefCell<Vec<Waker>>,
-    /// Counts the answers to [`YIELD_SLOT`].
+    /// Counts the wake-ups of [`YIELD_SLOT`].
     turn: Cell<u64>,
-    /// Counts how often the bell was heard through the ring.
+    /// Counts the bell wake-ups that came through the ring.
     looks: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
     next_task: Cell<u64>,
 }
 
-/// Who waits on which slot of the bell.
+/// The wakers of the bell's slots.
 struct Slots {
     taken: u64,
     wakers: [Option<Waker>; SLOTS_MAX as usize],
@@ -431,7 +431,7 @@ impl Local {
         drop(local.map(ManuallyDrop::into_inner));
     }
 
-    /// This thread's.
+    /// The state of the current executor.
     ///
     /// # Panics
     /// Outside an executor.
@@ -473,7 +473,7 @@ impl Local {
         }
     }
 
-    /// Wakes who waits on the slot, from this executor itself.
+    /// Wakes the slot's task directly, from the same executor.
     pub(crate) fn wake_slot(&self, slot: u32) {
         if let Some(waker) = &self.slots.borrow().wakers[slot as usize] {
             waker.wake_by_ref();
@@ -519,7 +519,7 @@ pub(crate) fn ring_for_room(bell: &Bell) {
 }
 
 async fn answer_bell(local: Rc<Local>, mut ear: UnixStream) {
-    // The bell is never dropped before this task, so the read has no other end than bytes.
+    // The bell outlives this task, so the read never sees the end of the stream.
     let mut heard = [0; 64];
     loop {
         local.answer();
@@ -542,7 +542,7 @@ async fn keep_ticking(period: Duration) {
 }
 
 async fn drop_all_tasks() {
-    // A task's destructor may spawn: until none is left.
+    // Repeat, because a task's destructor may spawn new tasks.
     loop {
         let tasks = std::mem::take(&mut *Local::current().tasks.borrow_mut());
         if tasks.is_empty() {
@@ -555,7 +555,7 @@ async fn drop_all_tasks() {
 }
 
 fn adopt(socket: Socket) -> UnixStream {
-    // SAFETY: the descriptor is open and nobody else's; the stream is its only owner from here on.
+    // SAFETY: the descriptor is open, and the stream becomes its only owner.
     unsafe { UnixStream::from_raw_fd(socket.into_raw_fd()) }
 }
 

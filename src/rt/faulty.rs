@@ -1,6 +1,6 @@
-//! A disk that fails on purpose, for tests of whole processes: the n-th write or sync ends as if the device had said so, or hangs.
+//! Disk fault injection for tests of whole processes: the n-th write or sync fails or hangs.
 //!
-//! The operation is not carried out, which is what EIO means at worst. Everything else goes to the disk below.
+//! A failed operation is not executed, which is the worst case of EIO. All other operations go to the wrapped disk.
 
 use std::str::FromStr;
 use std::thread;
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use crate::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
 
-/// What is to fail, and when: "write:100" (EIO), "sync:3", "full:50" (no room), "hang:500".
+/// The fault to inject: "write:100" (EIO), "sync:3", "full:50" (no space), "hang:500".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// Which operation, and how it fails.
     pub kind: FaultKind,
-    /// The first that fails, counted from 1; all after it fail too, except after one that hung.
+    /// The first operation that fails, counted from 1. All later ones fail too, but a hang happens only once.
     pub from: u64,
 }
 
@@ -24,15 +24,15 @@ pub enum FaultKind {
     Write,
     /// A sync, or a durable write, ends with an input/output error.
     Sync,
-    /// A write finds no room.
+    /// A write fails because the disk is full.
     Full,
-    /// A write meets a mistake of ours: the thread panics.
+    /// A write panics, which simulates a bug.
     Panic,
     /// A sync, or a durable write, takes four seconds and is carried out.
     Hang,
 }
 
-/// As long as a device takes that resets itself, and less than an ensemble waits for a member.
+/// As long as a device reset, but shorter than an ensemble's timeout for a member.
 const HANG: Duration = Duration::from_secs(4);
 
 impl FromStr for Fault {
@@ -66,7 +66,7 @@ pub struct FaultyDisk<D> {
 }
 
 impl<D: Disk> FaultyDisk<D> {
-    /// `disk`, until the fault.
+    /// Wraps `disk`.
     pub fn new(disk: D, fault: Fault) -> Self {
         Self { disk, fault, seen: 0, failed: Vec::new(), names: Vec::new() }
     }

@@ -1,16 +1,17 @@
-//! An inbox: a bounded queue into one thread, and the bell that wakes it. How everything travels between cores.
+//! An inbox is a bounded queue into one thread, with a bell that wakes the thread. All messages between cores use
+//! inboxes.
 //!
-//! Many senders (tasks of other executors, plain threads), one receiver, which takes all that is there in one go. A sender
-//! rings only if the receiver said that it is about to wait, so a batch costs one wake-up, and a busy receiver none.
+//! An inbox has many senders (tasks or plain threads) and one receiver, which takes messages in batches. A sender rings
+//! only if the receiver is about to wait. So a batch costs one wake-up, or none if the receiver is busy.
 //!
-//! The receiver belongs to whoever first waits with it: a task of an executor ([`Receiver::recv_many`]), a plain thread
+//! The first wait binds the receiver to its owner: an executor's task ([`Receiver::recv_many`]), a plain thread
 //! ([`Receiver::recv_many_blocking`]), or a thread that sleeps in a ring ([`Receiver::attach_doorbell`]).
 //!
 //! A full inbox pushes back: [`Sender::try_send`] returns the message, [`Sender::send`] waits as a task,
 //! [`Sender::send_blocking`] as a thread. Waiting tasks are woken together when the receiver has taken something.
 //!
-//! An inbox ends when either end is gone, or when a sender closes it ([`Sender::close`]): a receiver that was lost in a panic may
-//! never be dropped.
+//! An inbox closes when either side is dropped, or through [`Sender::close`]. The latter exists because a panic can
+//! leak the receiver.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -29,20 +30,20 @@ use crate::rt::executor::{Local, ring_for_room};
 #[error("the inbox is closed")]
 pub struct Closed;
 
-/// Why a message was not taken.
+/// Why a message was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrySendError<T> {
-    /// No room now.
+    /// The inbox is full.
     Full(T),
     /// The receiver is gone, or the inbox was closed.
     Closed(T),
 }
 
-/// The receiver is gone, or the inbox was closed; the message comes back.
+/// The receiver is gone or the inbox was closed. Holds the unsent message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendError<T>(pub T);
 
-/// How often a thread that waits for room looks whether the inbox was closed.
+/// How often a blocked sender checks whether the inbox was closed.
 const CLOSED_LOOK: Duration = Duration::from_millis(50);
 
 /// A new inbox with room for `capacity` messages.
@@ -63,21 +64,21 @@ pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     )
 }
 
-/// What both ends know beside the queue.
+/// State that both sides share in addition to the queue.
 struct Shared {
-    /// The receiver found nothing and is about to wait: whoever sends next wakes it. Set before the receiver's last look
-    /// into the queue; the queue's own lock makes one of the two see the other.
+    /// The receiver is about to wait, so the next sender must wake it. Set before the receiver's last check of the
+    /// queue. The queue's lock ensures that one side sees the other.
     waiting: AtomicBool,
     owner: OnceLock<Owner>,
     senders: AtomicUsize,
     /// Some executor waits for room. Set before its last try, like `waiting`.
     room_wanted: AtomicBool,
     room: Mutex<Vec<Arc<Bell>>>,
-    /// Nothing more is taken.
+    /// The inbox accepts no more messages.
     closed: AtomicBool,
 }
 
-/// Whom to wake.
+/// How to wake the receiver.
 enum Owner {
     Slot { bell: Arc<Bell>, slot: u32 },
     Thread(Thread),
@@ -114,7 +115,7 @@ impl Shared {
 
 /// The sending end.
 pub struct Sender<T> {
-    /// Always there, except while it is dropped.
+    /// `None` only during drop.
     queue: Option<flume::Sender<T>>,
     shared: Arc<Shared>,
 }
@@ -125,7 +126,7 @@ impl<T: Send> Sender<T> {
         self.put(message).inspect(|()| self.wake())
     }
 
-    /// The same, and wakes nobody.
+    /// Like `try_send`, without waking the receiver.
     fn put(&self, message: T) -> Result<(), TrySendError<T>> {
         if self.shared.closed.load(Ordering::SeqCst) {
             return Err(TrySendError::Closed(message));
@@ -140,7 +141,7 @@ impl<T: Send> Sender<T> {
     pub async fn send(&self, message: T) -> Result<(), SendError<T>> {
         let mut message = Some(message);
         poll_fn(|cx| {
-            // Say that room is wanted, then try once more: room made in between is not missed.
+            // Register for a wake-up and then retry, so that space freed in between is not missed.
             for last_try in [false, true] {
                 let Some(unsent) = message.take() else { panic!("a send was polled after its end") };
                 match self.try_send(unsent) {
@@ -150,7 +151,7 @@ impl<T: Send> Sender<T> {
                 }
                 if !last_try {
                     self.want_room(cx);
-                    // It may sleep on what was sent without waking it.
+                    // The receiver may still be asleep after `send_without_waking` filled the inbox.
                     self.wake();
                 }
             }
@@ -159,14 +160,16 @@ impl<T: Send> Sender<T> {
         .await
     }
 
-    /// Sends like [`Sender::send`], but lets a receiver that sleeps sleep on until [`Sender::wake`] is called, which must be soon; one
-    /// that is awake takes the message as it would any other. To wake a core that sleeps costs the waker 20 us on a virtual machine:
-    /// where a client waits for an answer and nobody waits for this message, the answer goes first.
+    /// Like [`Sender::send`], but does not wake the receiver. The caller must call [`Sender::wake`] soon. A running
+    /// receiver gets the message as usual.
+    ///
+    /// Waking a sleeping core costs the sender 20 us on a virtual machine. Deferring it lets responses to waiting
+    /// clients go first.
     pub async fn send_without_waking(&self, message: T) -> Result<(), SendError<T>> {
         match self.put(message) {
             Ok(()) => Ok(()),
             Err(TrySendError::Closed(message)) => Err(SendError(message)),
-            // Room is made by a receiver that is awake.
+            // The receiver must wake up to free space.
             Err(TrySendError::Full(message)) => self.send(message).await,
         }
     }
@@ -193,8 +196,8 @@ impl<T: Send> Sender<T> {
         Err(SendError(message))
     }
 
-    /// Ends the inbox for everybody: nothing more is taken, who waits for room gets his message back, and the receiver is told
-    /// the end behind what has been sent before.
+    /// Closes the inbox for all senders. Blocked senders get their messages back. The receiver sees the close after the
+    /// messages already sent.
     pub fn close(&self) {
         self.shared.closed.store(true, Ordering::SeqCst);
         self.shared.wake_senders();
@@ -242,7 +245,7 @@ impl<T> Clone for Sender<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        // First the queue, so that a receiver woken by the last sender finds it disconnected.
+        // Drop the queue first, so that a receiver woken by the last sender finds it disconnected.
         drop(self.queue.take());
         if self.shared.senders.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.shared.wake_receiver();
@@ -252,22 +255,22 @@ impl<T> Drop for Sender<T> {
 
 /// The receiving end.
 pub struct Receiver<T> {
-    /// Always there, except while it is dropped.
+    /// `None` only during drop.
     queue: Option<flume::Receiver<T>>,
     shared: Arc<Shared>,
-    /// On the executor's bell, once bound to one.
+    /// The slot of the executor's bell, once bound to an executor.
     slot: Option<u32>,
 }
 
 impl<T: Send> Receiver<T> {
-    /// Waits for at least one message, then takes all that are there, up to `max`; how many.
+    /// Waits for at least one message, then takes up to `max`. Returns their number.
     ///
     /// Safe to cancel: messages are taken only in the step that returns them.
     pub async fn recv_many(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
         poll_fn(|cx| self.poll_recv_many(cx, out, max)).await
     }
 
-    /// [`Receiver::recv_many`] for whoever waits for several things.
+    /// The polling form of [`Receiver::recv_many`], for tasks that wait on several sources.
     ///
     /// # Panics
     /// Outside an executor, or on another one than before.
@@ -287,7 +290,7 @@ impl<T: Send> Receiver<T> {
         }
     }
 
-    /// Takes what is there, up to `max`, without waiting; how many, which may be none.
+    /// Takes up to `max` messages without waiting. Returns their number, which may be 0.
     ///
     /// With a doorbell attached, whatever is sent after this call rings it: a receiver that got fewer than `max` may sleep in
     /// its ring.
@@ -305,7 +308,7 @@ impl<T: Send> Receiver<T> {
         Ok(out.pop())
     }
 
-    /// [`Receiver::recv_many`] for a plain thread, which sleeps at most `limit`: 0 when that has passed.
+    /// [`Receiver::recv_many`] for a plain thread. Sleeps at most `limit` and returns 0 on a timeout.
     ///
     /// # Panics
     /// On another thread than before.
@@ -347,7 +350,7 @@ impl<T: Send> Receiver<T> {
         let owner = Owner::Slot { bell: Arc::clone(&bell.0), slot: DOORBELL_SLOT };
         assert!(self.shared.owner.set(owner).is_ok(), "an inbox is attached twice");
         self.shared.waiting.store(true, Ordering::SeqCst);
-        // What was sent before rang nobody.
+        // Earlier messages did not ring the bell.
         bell.0.wake(DOORBELL_SLOT);
     }
 
@@ -377,8 +380,8 @@ impl<T: Send> Receiver<T> {
                 return Err(Closed);
             }
             if is_over {
-                // The end may have come before `waiting` was set and rung nobody: a receiver that now sleeps in its ring would
-                // never hear of it.
+                // The inbox may have closed before `waiting` was set, without a wake-up. A receiver that now sleeps in
+                // its ring would never notice.
                 self.shared.wake_receiver();
             }
             break;
@@ -413,10 +416,11 @@ impl<T> Receiver<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        // First the queue, so that senders woken here find it disconnected.
+        // Drop the queue first, so that senders woken here find it disconnected.
         drop(self.queue.take());
         self.shared.wake_senders();
-        // On another thread than its own, the executor is ending or was left behind: its slots go with it.
+        // Free the slot only on the owning executor. Otherwise that executor is stopping or abandoned, and its slots go
+        // with it.
         if let (Some(Owner::Slot { bell, slot }), Some(local), Some(_)) =
             (self.shared.owner.get(), Local::try_current(), self.slot)
             && Arc::ptr_eq(bell, local.bell())
@@ -445,7 +449,7 @@ mod tests {
     use super::*;
     use crate::rt::executor::{Options, spawn, spawn_local, yield_now};
 
-    /// What lies there unannounced is announced at the latest when someone waits for room behind it.
+    /// A sender that finds the inbox full wakes the receiver for messages that were sent without a wake-up.
     #[test]
     fn a_full_inbox_of_unannounced_messages_is_taken() {
         let (sender, mut receiver) = channel(2);

@@ -1,28 +1,28 @@
-//! Which core the interrupts of a disk come to.
+//! Finds the core that handles a disk's interrupts.
 //!
-//! A disk with one hardware queue (virtio-blk without multi-queue, old controllers) has one interrupt, and that has one core. A thread
-//! that waits for the disk on another core is woken twice: the interrupt wakes its core, and that core wakes the thread's. On
-//! this project's machine (2 cores, virtual) that is 20 to 30 us for each of the two commands of a durable write. Disks with a
-//! queue for each core (most NVMe) interrupt the core that asked: for them there is nothing to choose.
+//! A disk with one hardware queue (virtio-blk without multi-queue, old controllers) interrupts one fixed core. Waiting
+//! for disk I/O on another core costs an extra wake-up. On a virtual machine with 2 cores, that is 20 to 30 us for each
+//! of the two commands of a durable write. Disks with one queue per core (most NVMe) interrupt the submitting core, so
+//! any core will do.
 //!
-//! All of it is from /sys and /proc; where they do not say, there is no answer. An answer may be wrong later (`irqbalance`): then the
-//! wake-ups cost what they cost anywhere else.
+//! The data comes from /sys and /proc, and may be missing. The result can become stale (`irqbalance`), which only
+//! brings back the extra wake-up.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// How many layers (device mapper, software RAID) are looked through, and how far above a disk its controller is looked for.
+/// Search depth through stacked devices (device mapper, software RAID), and from a disk up to its controller.
 const DEPTH_MAX: usize = 4;
 
-/// The one core to which the interrupts of `folder`'s disk come, if there is one. The folder need not be there yet.
+/// The core that handles the interrupts of `folder`'s disk, if there is exactly one. The folder need not exist yet.
 pub fn core_of_disk(folder: &Path) -> Option<usize> {
     let there = folder.ancestors().find(|folder| folder.as_os_str().is_empty() || folder.exists())?;
     let there = if there.as_os_str().is_empty() { Path::new(".") } else { there };
     Places { sys: Path::new("/sys"), proc: Path::new("/proc") }.core_of_device(fs::metadata(there).ok()?.dev())
 }
 
-/// Where the kernel tells.
+/// The mount points of sysfs and procfs.
 struct Places<'a> {
     sys: &'a Path,
     proc: &'a Path,
@@ -47,7 +47,7 @@ impl Places<'_> {
     }
 }
 
-/// The disk that a block device is on: itself, the whole that it is a part of, or the only one below it.
+/// The disk of a block device: the device itself, the parent of a partition, or the only underlying device.
 fn with_queues(mut device: PathBuf) -> Option<PathBuf> {
     for _ in 0..DEPTH_MAX {
         if device.join("mq").is_dir() {
@@ -67,7 +67,8 @@ fn entries(folder: &Path) -> Option<Vec<PathBuf>> {
     fs::read_dir(folder).ok()?.map(|entry| entry.map(|entry| entry.path()).ok()).collect()
 }
 
-/// Which of these interrupts has come most often: a controller's others are for its configuration. `None` if none ever came.
+/// The most frequent interrupt in `which`, or `None` if none has fired. A controller's other interrupts are for
+/// configuration.
 fn busiest(interrupts: &str, which: &[u32]) -> Option<u32> {
     let counted = interrupts.lines().filter_map(|line| {
         let (number, counts) = line.split_once(':')?;
@@ -90,7 +91,7 @@ mod tests {
 NMI:          0          0  Non-maskable interrupts
 ";
 
-    /// A machine with a disk 254:0, its first part 254:1, and a device mapper's 253:0 on that part.
+    /// A machine with disk 254:0, its partition 254:1, and device mapper volume 253:0 on that partition.
     fn machine(queues: usize) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let make = |path: &str| fs::create_dir_all(root.path().join(path)).unwrap();

@@ -1,4 +1,4 @@
-//! What this process may use of the machine: files, locked memory, cores; and threads on cores.
+//! Resource limits of the process (files, locked memory, cores), and thread pinning.
 
 use std::io;
 use std::thread;
@@ -13,7 +13,7 @@ pub struct Limit {
     pub hard: u64,
 }
 
-/// Most files that may be open, raised to as many as this user may have.
+/// Raises the soft limit of open files to the hard limit, and returns the result.
 pub fn raise_open_files() -> io::Result<Limit> {
     let limit = get(libc::RLIMIT_NOFILE)?;
     if limit.soft < limit.hard {
@@ -26,7 +26,7 @@ pub fn raise_open_files() -> io::Result<Limit> {
     get(libc::RLIMIT_NOFILE)
 }
 
-/// Most files that may be open.
+/// The limit of open files.
 pub fn open_files() -> io::Result<Limit> {
     get(libc::RLIMIT_NOFILE)
 }
@@ -41,7 +41,7 @@ pub fn address_space() -> io::Result<Limit> {
     get(libc::RLIMIT_AS)
 }
 
-/// Bytes of data: what is allocated, and stacks (`ulimit -d`).
+/// Bytes of heap and stacks (`ulimit -d`).
 pub fn data() -> io::Result<Limit> {
     get(libc::RLIMIT_DATA)
 }
@@ -69,8 +69,8 @@ pub fn cores() -> io::Result<Vec<usize>> {
     Ok((0..libc::CPU_SETSIZE as usize).filter(|&core| unsafe { libc::CPU_ISSET(core, &set) }).collect())
 }
 
-/// A plain thread called `name`, on `core` if given, else on any core of the process with turns of the usual length, wherever the thread
-/// that calls this is bound to. An error if there is no such core.
+/// Spawns a thread, pinned to `core` if given. Otherwise it runs on any core of the process with the default time
+/// slice, even if the caller is pinned. Fails if `core` is not available.
 pub fn spawn_thread<T: Send + 'static>(
     name: &str,
     core: Option<usize>,
@@ -90,8 +90,8 @@ pub fn spawn_thread<T: Send + 'static>(
     })
 }
 
-/// A thread starts with the cores and the turns of the thread that made it. This one takes those of the process's first thread, which is never
-/// bound to a core by this program. If that fails, it runs where its maker does, which is only slower.
+/// Resets the inherited time slice, and adopts the affinity of the main thread, which this program never pins. On
+/// failure the thread keeps its parent's cores, which is only slower.
 fn forget_inherited() {
     set_turn(0);
     // SAFETY: a cpu_set_t is plain bits, for which zero is a value; the calls read and write at most its size.
@@ -103,17 +103,17 @@ fn forget_inherited() {
     }
 }
 
-/// The shortest turn that the kernel grants a thread (see [`take_short_turns`]).
+/// The shortest time slice that the kernel grants (see [`take_short_turns`]).
 pub const TURN_MIN: Duration = Duration::from_micros(100);
 
-/// Asks the kernel for short turns of this thread (`sched_runtime` of an ordinary thread, since Linux 6.12): woken, it goes before
-/// threads whose turns are longer, instead of waiting for the end of theirs. Its share of the core stays the same. For threads
-/// that do a few microseconds' work on which somebody waits. An older kernel takes no notice.
+/// Requests a short time slice for this thread (`sched_runtime`; ignored before Linux 6.12). When woken, the thread
+/// preempts threads with longer slices. Its share of the core stays the same. Use it for latency-critical threads that
+/// run for microseconds at a time.
 pub fn take_short_turns(turn: Duration) {
     set_turn(turn.max(TURN_MIN).as_nanos() as u64);
 }
 
-/// In nanoseconds; 0: as long as the kernel thinks best.
+/// Sets the time slice in nanoseconds; 0 restores the kernel's default.
 fn set_turn(nanos: u64) {
     let size = size_of::<libc::sched_attr>() as u32;
     // SAFETY: a sched_attr is plain numbers, for which zero is a value; the calls read and write at most its size, and act on
@@ -123,17 +123,17 @@ fn set_turn(nanos: u64) {
         if libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) != 0
             || attributes.sched_policy != libc::SCHED_OTHER as u32
         {
-            // Whoever gave it another policy knows better.
+            // Respect a scheduling policy that the operator has chosen.
             return;
         }
         attributes.size = size;
         attributes.sched_runtime = nanos;
-        // Refused by a container's filter: then turns are as long as others'.
+        // If a container's filter rejects the call, the time slice stays unchanged.
         libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
     }
 }
 
-/// Binds this thread. The core was there a moment ago; if it is gone, running elsewhere is only slower.
+/// Pins this thread. Errors are ignored: the core was just checked, and running elsewhere is only slower.
 fn pin(core: usize) {
     // SAFETY: a cpu_set_t is plain bits, for which zero is a value; `core` came out of such a set; the call only reads it.
     unsafe {
@@ -170,7 +170,7 @@ mod tests {
             take_short_turns(TURN_MIN);
             let (policy_after, nice_after, slice) = of_this_thread();
             assert_eq!((policy_after, nice_after), (policy, nice));
-            // Where the kernel tells a slice at all, it is the one that was asked for.
+            // If the kernel reports a slice, it must be the requested one.
             assert!(before == 0 || slice == TURN_MIN.as_nanos() as u64, "{before} became {slice}");
         })
         .join()
@@ -182,7 +182,7 @@ mod tests {
         let core = cores().expect("known")[0];
         let seen = spawn_thread("pinned", Some(core), || cores().expect("known")).expect("starts").join();
         assert_eq!(seen.expect("ends well"), [core]);
-        // One that is made by a bound thread is not bound.
+        // A thread spawned by a pinned thread is not pinned.
         let free =
             move || spawn_thread("free", None, || cores().expect("known")).expect("starts").join().expect("ends well");
         let seen = spawn_thread("pinned", Some(core), free).expect("starts").join().expect("ends well");

@@ -1,7 +1,7 @@
 //! A TCP listener whose accepted connections are plain descriptors, so that one executor accepts and others serve.
 //!
-//! Not glommio's: that one sets SO_REUSEPORT, under which a second server on the same port starts without complaint, and can
-//! lose a connection when a wait is dropped.
+//! glommio's listener sets SO_REUSEPORT, which lets a second server start on the same port without an error. It can
+//! also lose a connection when an accept is canceled.
 
 use std::future::poll_fn;
 use std::io;
@@ -19,13 +19,13 @@ use crate::rt::socket;
 /// Why a port could not be opened.
 #[derive(Debug, Error)]
 pub enum BindError {
-    /// Somebody listens there.
+    /// The address is already in use.
     #[error("{addr}: address already in use; another server, or a second copy of this one, listens there")]
     InUse {
         /// The address asked for.
         addr: SocketAddr,
     },
-    /// Ports below 1024 and the like.
+    /// Permission denied, for example for a port below 1024.
     #[error("{addr}: this user may not listen there")]
     Forbidden {
         /// The address asked for.
@@ -37,12 +37,12 @@ pub enum BindError {
         /// The address asked for.
         addr: SocketAddr,
     },
-    /// It has no address at present.
+    /// The host name does not resolve.
     #[error("{name}: cannot listen: {source}")]
     Name {
         /// The name and port asked for.
         name: String,
-        /// The system's words.
+        /// The system's error.
         source: io::Error,
     },
     /// Anything else.
@@ -50,7 +50,7 @@ pub enum BindError {
     Other {
         /// The address asked for.
         addr: SocketAddr,
-        /// The system's words.
+        /// The system's error.
         source: io::Error,
     },
 }
@@ -75,7 +75,7 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// How many files this process has open, at the least: its own got the lowest number that was free.
+    /// A lower bound on the process's open files, because this connection got the lowest free descriptor.
     pub fn files_open_min(&self) -> u64 {
         u64::from(self.fd.as_raw_fd().unsigned_abs()) + 1
     }
@@ -96,10 +96,10 @@ impl Listener {
         Self::try_bind(addr, backlog, false).map_err(|source| BindError::new(addr, source))
     }
 
-    /// Opens `addr` while this one, which has the same port, is open: one of them is at all addresses and the other at one. To close
-    /// this one first would leave nobody there if the other cannot be opened.
+    /// Opens `addr` on this listener's port, to move between a wildcard address and a specific one. Closing this
+    /// listener first would leave no open port if the new bind failed.
     pub fn bind_beside(&self, addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
-        // Both have to allow it, and only for this moment: a second server is to find the port taken.
+        // Both sockets need SO_REUSEPORT, but only for the bind: a second server must find the port in use.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
         // It could be set, so it can be unset.
         let _ = self.socket.set_reuse_port(false);
@@ -126,10 +126,10 @@ impl Listener {
         self.addr
     }
 
-    /// The next connection. Waiting may be dropped: nothing is lost.
+    /// Waits for the next connection. Safe to cancel.
     ///
-    /// Errors are those of the machine (no more descriptors): wait a little and try again. Connections that went away before
-    /// they were accepted are passed over.
+    /// An error means that resources such as descriptors ran out, so retry after a pause. Connections that were aborted
+    /// before the accept are skipped.
     pub async fn accept(&self) -> io::Result<Accepted> {
         socket::opened(self.socket.as_raw_fd());
         loop {
@@ -155,9 +155,9 @@ impl Listener {
         }
     }
 
-    /// A connection that waits already, or `WouldBlock`.
+    /// Accepts a pending connection, or returns `WouldBlock`.
     pub fn try_accept(&self) -> io::Result<Accepted> {
-        // Closed on exec from birth. Left blocking: every read and write of ours says MSG_DONTWAIT.
+        // The socket is created close-on-exec. It stays blocking, because all reads and writes use MSG_DONTWAIT.
         let (socket, peer) = self.socket.accept()?;
         let peer = peer.as_socket().ok_or_else(|| io::Error::other("a peer without an address"))?;
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
@@ -165,22 +165,21 @@ impl Listener {
     }
 }
 
-/// The port is free at once: a poll that is still in the ring keeps the file alive, and with it the port, until the ring has let
-/// go of it.
+/// Frees the port at once. Otherwise a pending poll in the ring would keep the socket and its port open.
 impl Drop for Listener {
     fn drop(&mut self) {
-        // Connections that wait are reset, as they would be.
+        // Pending connections are reset, as with a normal close.
         let _ = self.socket.shutdown(Shutdown::Both);
         socket::closing(self.socket.as_raw_fd());
     }
 }
 
-/// Waits until `fd`, which is no connected socket, can be read (for a listener: accepted from).
+/// Waits until the unconnected socket `fd` is readable. For a listener, that means a connection is pending.
 ///
-/// glommio has no such call in public, but its stream arms a poll the moment that it adopts a descriptor, and tries to
-/// receive only when that is done; on a listener that fails, which tells as much. `fd` is closed with the stream.
+/// glommio has no public API for this. But its stream arms a poll when it adopts a descriptor, and receives only after
+/// the poll completes. On a listener the receive then fails, which signals readiness. `fd` is closed with the stream.
 async fn readable(fd: OwnedFd) {
-    // SAFETY: the descriptor is open and nobody else's; the stream is its only owner from here on.
+    // SAFETY: the descriptor is open, and the stream becomes its only owner.
     let mut stream = unsafe { TcpStream::from_raw_fd(fd.into_raw_fd()) };
     let mut none = [0; 1];
     let _ = poll_fn(|cx| Pin::new(&mut stream).poll_read(cx, &mut none)).await;

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use super::limits::{self, Limit};
 
-/// Limits above this mean that there is none: control groups of version 1 say so with a very large number.
+/// Larger values mean unlimited, which cgroup v1 reports as a very large number.
 const NO_LIMIT: u64 = 1 << 60;
 
-/// Has the lowest limit of a group of version 1 and of all that contain it, also of those that a container does not see.
+/// In cgroup v1, this file has the lowest limit of a group and its ancestors, including those hidden from a container.
 const SUMMARY: &str = "memory.stat";
 
-/// The most that the process may use of one kind of memory, and what it uses.
+/// The usage and limit of one kind of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// Bytes in use.
@@ -33,7 +33,7 @@ impl Usage {
 /// The limits of this process.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// Of the machine, or of a control group that may not be visible here.
+    /// The machine's memory, or the lower limit of a control group that may not be visible here.
     machine: u64,
     /// Files with the limits of its control groups, which may change while it runs.
     groups: Vec<PathBuf>,
@@ -42,13 +42,13 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Looks for the limits of this process. Nothing if `/proc` is missing.
+    /// Finds the limits of this process. Returns `None` if `/proc` is missing.
     pub fn find() -> Option<Self> {
         let read = |path| fs::read_to_string(path).ok();
         let machine = kib_field(&read("/proc/meminfo")?, "MemTotal:")?;
         let groups = read("/proc/self/cgroup").zip(read("/proc/self/mountinfo"));
         let files = groups.map_or_else(Vec::new, |(groups, mounts)| limit_files(&groups, &mounts));
-        // The kernel counts for this one, so it is read only once.
+        // The kernel computes statistics on each read of the summary, so read it only once.
         let (summaries, groups): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.ends_with(SUMMARY));
         let machine = summaries.iter().filter_map(|file| read_limit(file)).fold(machine, u64::min);
         let soft = |limit: std::io::Result<Limit>| limit.map_or(u64::MAX, |limit| limit.soft);
@@ -56,7 +56,7 @@ impl Memory {
         Some(Self { machine, groups, address_space, data })
     }
 
-    /// The kind of memory of which the smallest part is left. Reads a few small files.
+    /// The kind of memory with the fewest bytes left. Reads a few small files.
     pub fn usage(&self) -> Option<Usage> {
         let [all, resident, shared, _, _, data] = sizes()?;
         let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);
@@ -69,14 +69,14 @@ impl Memory {
         kinds.into_iter().filter(|kind| kind.most < NO_LIMIT).min_by_key(Usage::left)
     }
 
-    /// Bytes that the process may use in all.
+    /// The lowest memory limit of the process, in bytes.
     pub fn most(&self) -> u64 {
         let groups = self.groups.iter().filter_map(|file| read_limit(file));
         groups.chain([self.machine, self.address_space, self.data]).min().unwrap_or(self.machine)
     }
 }
 
-/// Bytes of this process that are in memory.
+/// The resident set size in bytes.
 pub(super) fn resident() -> Option<u64> {
     sizes().map(|[_, resident, ..]| resident)
 }
@@ -128,7 +128,7 @@ fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
     files
 }
 
-/// The root and the place of a mount, if it is one of control groups that may limit memory.
+/// The root and mount point of a cgroup mount that can limit memory.
 fn group_mount(line: &str, is_v2: bool) -> Option<(PathBuf, PathBuf)> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mut file_system = file_system.split(' ');
@@ -142,7 +142,7 @@ fn group_mount(line: &str, is_v2: bool) -> Option<(PathBuf, PathBuf)> {
     is_it.then(|| (unescape(root), unescape(place)))
 }
 
-/// Spaces in paths are written as octal numbers there.
+/// `mountinfo` writes spaces in paths as octal escapes.
 fn unescape(path: &str) -> PathBuf {
     PathBuf::from(path.replace("\\040", " "))
 }

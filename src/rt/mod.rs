@@ -1,25 +1,25 @@
-//! The runtime: the only room that names glommio and io_uring, and the only one that reads a clock.
+//! The runtime: the only module that uses glommio and io_uring, and the only one that reads a clock.
 //!
-//! Everything above sees tasks, inboxes, sockets, a disk and the time, never the library below, so that replacing either
-//! library is one room's work.
+//! Higher layers see only tasks, inboxes, sockets, a disk and the time. Replacing either library affects only this
+//! module.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
 //! | [`executor`] | one glommio executor on a named thread; tasks, sleep, yield |
-//! | `barrier` | glommio's memory barrier, which would interrupt all other cores at each sleep, spared |
+//! | `barrier` | disables glommio's memory barrier, which interrupts all other cores at each sleep |
 //! | `bell` | how another thread wakes an executor, without glommio's own foreign wakers |
 //! | [`inbox`] | a bounded queue and a doorbell: batches between threads, one wake-up a batch |
 //! | [`listener`], [`socket`] | TCP: sockets that cost nothing while idle |
-//! | [`resolver`] | host names into addresses, off the executor |
+//! | [`resolver`] | host name resolution on helper threads |
 //! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
 //! | [`read_only`] | the same folder for other threads and processes, which only read |
-//! | [`scratch`] | a file without a name |
-//! | [`exchange`] | two folders that change places |
-//! | [`faulty`] | a disk that fails on purpose |
-//! | [`selftest`], [`limits`], [`memory`] | what the machine lets us do |
+//! | [`scratch`] | an anonymous temporary file |
+//! | [`exchange`] | atomically swaps two folders |
+//! | [`faulty`] | disk fault injection |
+//! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`interrupts`] | the core that a disk interrupts |
 //! | [`poller`] | epoll over plain sockets, for the load generator |
-//! | [`clock`], [`signal`] | the time; SIGTERM and its like |
+//! | [`clock`], [`signal`] | the time; termination signals |
 
 mod barrier;
 mod bell;

@@ -1,8 +1,8 @@
-//! epoll for one thread that holds many plain sockets, with waits counted in nanoseconds: what the load generator stands on.
+//! epoll for the load generator: one thread, many plain sockets, and timeouts in nanoseconds.
 //!
-//! Edge-triggered: a socket is told of when something new has come, so whoever is told reads until less comes than was asked
-//! for, and writes until the socket takes no more. Waits use `epoll_pwait2` (Linux 5.11), because a wait in milliseconds is too
-//! coarse for requests that are due every few microseconds.
+//! Events are edge-triggered. After an event, the caller must read until a read is short, and write until the socket is
+//! full. Waits use `epoll_pwait2` (Linux 5.11), because milliseconds are too coarse for requests that are due every few
+//! microseconds.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -11,31 +11,31 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Events taken with one call; what does not fit comes with the next.
+/// Maximum events per call. The next call returns the rest.
 const EVENTS_MAX: usize = 1024;
 
-/// Sockets under watch. A socket leaves when it is closed.
+/// A set of watched sockets. Closing a socket removes it.
 #[derive(Debug)]
 pub struct Poller {
     epoll: OwnedFd,
     events: Vec<libc::epoll_event>,
 }
 
-/// What is new with one socket.
+/// The readiness of one socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ready {
     /// The number under which it was added.
     pub token: usize,
-    /// Bytes have come, or the end, or an error.
+    /// A read will return data, the end of the stream or an error.
     pub readable: bool,
-    /// It takes bytes again, or its connection was made, or it failed.
+    /// The socket accepts data again, has connected, or has failed.
     pub writable: bool,
-    /// The other side has ended the connection, or it broke: there may be bytes before that.
+    /// The connection was closed by the peer or broke. Unread data may remain.
     pub ended: bool,
 }
 
 impl Poller {
-    /// With no sockets.
+    /// Creates an empty poller.
     pub fn new() -> io::Result<Self> {
         // SAFETY: takes no pointers.
         let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
@@ -56,7 +56,7 @@ impl Poller {
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Waits until something is new, at most this long; how many sockets have news, to be asked for with [`Poller::ready`].
+    /// Waits up to `at_most` for events and returns their number. Read them with [`Poller::ready`].
     pub fn wait(&mut self, at_most: Duration) -> io::Result<usize> {
         let timeout = libc::timespec {
             tv_sec: libc::time_t::try_from(at_most.as_secs()).unwrap_or(libc::time_t::MAX),
@@ -85,10 +85,10 @@ impl Poller {
         Ok(count)
     }
 
-    /// One of what the last wait found.
+    /// The event at index `at` from the last wait.
     ///
     /// # Panics
-    /// If it found fewer.
+    /// If `at` is out of range.
     pub fn ready(&self, at: usize) -> Ready {
         let event = self.events[at];
         let any = |bits: libc::c_int| event.events & bits.cast_unsigned() != 0;
@@ -102,15 +102,15 @@ impl Poller {
     }
 }
 
-/// Lets this thread's waits end when they should, not up to 50 µs later, which is the kernel's default slack.
+/// Minimizes this thread's timer slack. By default the kernel may end a wait up to 50 µs late.
 pub fn wake_sharply() {
-    // SAFETY: takes numbers only. Should it fail, waits are less sharp and nothing else.
+    // SAFETY: the call takes no pointers. A failure only makes waits less precise.
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1_u64, 0, 0, 0) };
 }
 
 /// Starts to connect and does not wait: the socket becomes writable when it is connected or has failed (`take_error` tells).
 ///
-/// It closes abruptly: a generator that opens many thousand connections a minute would otherwise leave each port waiting.
+/// The socket closes with a reset. Otherwise thousands of connections per minute would leave their ports in TIME_WAIT.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = Socket::new(Domain::for_address(address), kind, Some(Protocol::TCP))?;

@@ -1,4 +1,4 @@
-//! What this process and its machine are, for the operator's questions. Asked rarely; reads small files of /proc.
+//! Information about the process and the machine, for operators. Rarely called; reads small files in /proc.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::Path;
@@ -7,20 +7,20 @@ use std::{env, fs};
 
 use super::memory::{self, Memory};
 
-/// Eight random bytes, for what must not be guessed or must not meet again: seeds of hashes, the name of a log.
+/// Eight random bytes for values that must be unpredictable or unique, such as hash seeds and log ids.
 pub fn random() -> u64 {
-    // Each of std's random states is keyed from the kernel's randomness once a thread, then counted on.
+    // std seeds its keys from the kernel once per thread, and increments them for each `RandomState`.
     RandomState::new().build_hasher().finish()
 }
 
-/// Random bytes of the kernel's, for what a stranger tries to guess.
+/// Random bytes from the kernel, for secrets.
 ///
 /// # Panics
-/// If the kernel has none, which it does not say once the machine is up.
+/// If the kernel provides no randomness, which does not happen after boot.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     const { assert!(N <= 256, "the kernel may give fewer at once") };
     let mut bytes = [0; N];
-    // SAFETY: the buffer is ours and as long as it is said to be.
+    // SAFETY: the buffer is exclusively ours and `N` bytes long.
     let len = unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), N, 0) };
     assert_eq!(usize::try_from(len), Ok(N), "the kernel gives no randomness");
     bytes
@@ -34,8 +34,8 @@ pub fn cpu_time() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// Gives the system back what was allocated and is free: megabytes behind a load, which glibc keeps. Takes a millisecond or so, in which
-/// other threads may have to wait for memory: for when there is little to do.
+/// Returns freed memory to the system; glibc keeps megabytes after heavy load. Takes about a millisecond and may block
+/// other threads' allocations, so call it when idle.
 pub fn give_back_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: it takes no pointers, and locks what it looks at.
@@ -44,7 +44,7 @@ pub fn give_back_memory() {
     }
 }
 
-/// Bytes of all files below a folder; what cannot be read counts as nothing.
+/// Total size of all files below a folder. Unreadable entries count as 0.
 pub fn folder_bytes(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else {
         return 0;
@@ -85,7 +85,7 @@ pub fn user() -> (Option<String>, Option<String>, Option<String>) {
     (env::var("USER").or_else(|_| env::var("LOGNAME")).ok().or_else(user_name), env::var("HOME").ok(), folder)
 }
 
-/// The user's name, from the list of users, for where the environment does not tell.
+/// The user's name from /etc/passwd, used if the environment has none.
 fn user_name() -> Option<String> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let own = status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_whitespace().next()?;

@@ -1,8 +1,8 @@
-//! Host names into addresses, without stopping the executor: each look-up has a thread of its own, because getaddrinfo(3) may
-//! take half a minute, and one name that nobody answers for must not keep the others waiting.
+//! Resolves host names without blocking the executor. Each lookup has its own thread, because getaddrinfo(3) may take
+//! half a minute, and one slow name must not delay the others.
 //!
-//! Who asks for a name that is being looked up already shares that answer, so there are never more threads than names, nor
-//! more than [`LOOKUPS_MAX`].
+//! Concurrent requests for the same name share one lookup. So there is at most one thread per name, and [`LOOKUPS_MAX`]
+//! in total.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,13 +16,13 @@ use crate::rt::executor::spawn_local;
 use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::limits;
 
-/// Look-ups at once; the next one fails.
+/// Maximum number of concurrent lookups. Further ones fail.
 pub const LOOKUPS_MAX: usize = 64;
 
-/// What a look-up gave, with port 0, in a form that several may have.
+/// The cloneable result of a lookup, with port 0.
 type Answer = Result<Vec<SocketAddr>, (io::ErrorKind, String)>;
 
-/// One look-up, shared by all who wait for it.
+/// One lookup, shared by all waiting tasks.
 #[derive(Default)]
 struct Lookup {
     answer: RefCell<Option<Answer>>,
@@ -36,7 +36,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// For the executor that this is called on.
+    /// Creates a resolver for the current executor.
     ///
     /// # Panics
     /// Outside an executor.
@@ -47,11 +47,11 @@ impl Resolver {
         resolver
     }
 
-    /// The addresses of `host` with this port, IPv4 before IPv6, which is where Java begins, too; never empty. An address is its own
-    /// answer. The zone of a link-local address (`fe80::1%eth0`) is kept: without it nobody can connect to it.
+    /// Returns at least one address for `host`, IPv4 before IPv6 as in Java. A literal address resolves to itself. The
+    /// zone of a link-local address (`fe80::1%eth0`) is kept, because connecting needs it.
     ///
     /// # Errors
-    /// As getaddrinfo says, or if too many names are being looked up.
+    /// If getaddrinfo fails or too many lookups are running.
     pub async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
@@ -83,7 +83,7 @@ impl Resolver {
         let (name, answers) = (host.to_owned(), self.answers.clone());
         limits::spawn_thread("zoo-resolver", None, move || {
             let answer = lookup_blocking(&name, 0).map_err(|error| (error.kind(), error.to_string()));
-            // An executor that has ended wants no answer.
+            // The send fails only if the executor has stopped.
             let _ = answers.send_blocking((name, answer));
         })?;
         let lookup = Rc::new(Lookup::default());
@@ -92,7 +92,7 @@ impl Resolver {
     }
 }
 
-/// Hands the threads' answers to those who wait.
+/// Delivers the threads' results to the waiting tasks.
 async fn hear(resolver: std::rc::Weak<Resolver>, mut inbox: Receiver<(String, Answer)>) {
     let mut answers = Vec::new();
     while inbox.recv_many(&mut answers, LOOKUPS_MAX).await.is_ok() {
@@ -106,10 +106,10 @@ async fn hear(resolver: std::rc::Weak<Resolver>, mut inbox: Receiver<(String, An
     }
 }
 
-/// The same for a thread that may wait.
+/// Resolves `host` on the calling thread, which blocks.
 ///
 /// # Errors
-/// As getaddrinfo says.
+/// If getaddrinfo fails.
 pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);

@@ -1,14 +1,16 @@
-//! The data folder on io_uring and O_DIRECT: what the log thread writes with.
+//! The log thread's access to the data folder, through io_uring and O_DIRECT.
 //!
-//! Owned by one thread, which sleeps in [`Disk::wait`] and nowhere else: the ring wakes it when a write is done and, through
-//! an eventfd that the ring polls (the [`Doorbell`]), when its inbox has something.
+//! One thread owns the ring and sleeps in [`Disk::wait`]. It wakes when an operation completes or a message arrives in
+//! its inbox. For messages, the ring polls an eventfd (the [`Doorbell`]).
 //!
-//! **How a durable write is made** ([`Durability`]) depends on the device. One that can write through its cache (FUA, or no
-//! volatile cache: most NVMe) gets a write with RWF_DSYNC: one command, one completion. For the others the kernel completes
-//! such a write in a per-core worker thread, which waits its turn on a busy core; there the log thread calls fdatasync itself
-//! when the write is complete. Medians in µs, 4 KiB into blocks written before, one at a time, on this project's machine
-//! (2 cores, virtio-blk with a volatile cache and no FUA, ext4); idle is 800 writes each with real-time priority, busy is 600
-//! each, taking turns, beside two threads that compute and other people's builds:
+//! **Durable writes** ([`Durability`]) depend on the device. If it can write through its cache (FUA, or no volatile
+//! cache: most NVMe), the write uses RWF_DSYNC: one command, one completion. On other devices the kernel completes such
+//! a write in a per-core worker thread, which is delayed on a busy core. There the log thread calls fdatasync itself
+//! after the write.
+//!
+//! The table shows medians in µs for overwriting 4 KiB, one write at a time (2 cores, virtio-blk with a volatile cache
+//! and no FUA, ext4). "Idle" is 800 writes per method with real-time priority. "Busy" is 600 per method, interleaved,
+//! next to two CPU-bound threads and unrelated builds.
 //!
 //! | | idle | busy |
 //! |---|---|---|
@@ -20,27 +22,28 @@
 //! | pwrite, fdatasync, no ring | 91 - 111 | 125 |
 //! | ring: write alone | 62 | 64 |
 //!
-//! So there a short durable write is not given to the ring at all: what comes while the thread waits for it collects into the next
-//! one in any case, and whatever else is under way (a snapshot's slice, a segment being prepared) can wait to be collected. The kernel
-//! completes a write of the ring in a worker thread on whichever core the interrupt came to; a call is completed where it waits.
-//! Long ones (`CALL_LEN_MAX`) stay with the ring: while the disk is busy the log takes the next frame's CRCs, which are 20 us for
-//! 100 KiB, but 200 us for 1 MiB, where the write takes 600.
+//! So on these devices a short durable write bypasses the ring. Blocking does no harm: new records join the next write
+//! anyway, and background work (a snapshot slice, a new segment) can be collected later. A system call also completes
+//! on the caller's core, while a ring write completes in a worker thread on the interrupt's core.
 //!
-//! An fsync entry goes to a worker thread of the ring, which costs two thread switches: right for a sync in the background
-//! ([`Operation::Sync`]), not for a commit. Registered buffers and files gain less than the runs differ by, and would forbid
-//! storage its own buffers; they are not used. Into blocks that were only reserved a durable write takes 140 - 260 µs:
-//! storage writes its segments ahead.
+//! Writes longer than `CALL_LEN_MAX` use the ring, so that the log can compute the next frame's CRCs meanwhile. That
+//! takes 20 us for 100 KiB, but 200 us for 1 MiB, whose write takes 600 us.
 //!
-//! **Where O_DIRECT is refused** (tmpfs, some overlays) files are opened without it; durability is asked for in the same way,
-//! so all promises hold. [`Ring::is_direct`] tells. What the process before wrote is taken from the medium there, too, not from the page
+//! An fsync through the ring runs in a worker thread and costs two thread switches. That suits a background sync
+//! ([`Operation::Sync`]), but not a commit. Registered buffers and files are not used: the gain is below the noise, and
+//! `storage` could not use its own buffers. A durable write into blocks that were only reserved takes 140 to 260 µs, so
+//! `storage` writes its segments in advance.
+//!
+//! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. The
+//! durability guarantees are the same. Data from a previous process is still read from the device, not from the page
 //! cache: see `drop_cache`.
 //!
-//! **Two folders.** Where the operator keeps snapshots apart from the log ([`Options::snapshot_folder`]), each file stands where
-//! its name belongs ([`is_beside_snapshots`]). Each folder has its own lock, its own test block, and is written to as suits its
-//! own device. A file in the wrong one of the two is refused: passing over it would lose what it holds.
+//! **Two folders.** If snapshots are kept apart from the log ([`Options::snapshot_folder`]), a file's name determines
+//! its folder ([`is_beside_snapshots`]). Each folder has its own lock, test block and durability method. A file in the
+//! wrong folder is an error, because ignoring it would lose its data.
 //!
-//! **Memory under way.** The kernel holds pointers into the blocks of writes that are not complete. They stay in
-//! `under_way` until their completion is seen, and dropping the ring waits for all of them.
+//! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. The blocks stay in `under_way`
+//! until they complete, and dropping the ring waits for all of them.
 
 mod place;
 
@@ -71,45 +74,45 @@ use crate::storage::log::segment_sequence;
 
 /// Written, read back and removed at start.
 const PROBE_FILE: &str = ".zoo-server.probe";
-/// Entries of the ring: everything that may be under way, the doorbell, and as much again.
+/// Size of the ring: enough for all in-flight operations and the doorbell, with a margin.
 const ENTRIES: u32 = 64;
 const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
-/// Marks the completion of the doorbell's poll; those of operations carry their place in `under_way`.
+/// The user data of the doorbell's poll. Operations use their index in `under_way`.
 const BELL_DATA: u64 = u64::MAX;
-/// The longest durable write that is a call, where one may be. See the file's page.
+/// The longest durable write that may bypass the ring. See the module documentation.
 const CALL_LEN_MAX: usize = 128 << 10;
 /// The most that one read asks of the kernel.
 const READ_LEN: usize = 1 << 20;
 const _: () = assert!(READ_LEN.is_multiple_of(BLOCK_LEN));
 
-/// A data folder. See the file's page.
+/// An open data folder. See the module documentation.
 pub struct Ring {
     ring: IoUring,
-    /// The log's, and the snapshots' if that is another.
+    /// The log folder, then the snapshot folder if it is separate.
     places: Vec<Place>,
     spin: Duration,
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     under_way: [Option<UnderWay>; UNDER_WAY_MAX],
-    /// Writes among those that are being collected (their file, their place) which a sync must still make durable.
+    /// Completed writes that still need a sync: their file and their index in the completions being collected.
     unsynced: Vec<(FileId, usize)>,
-    /// Completed by a call, and not yet collected.
+    /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
     bell: Arc<Bell>,
     /// Whether the ring polls the bell's eventfd.
     bell_polled: bool,
-    /// For reads that O_DIRECT would refuse.
+    /// Aligned buffer for reads that O_DIRECT would reject.
     scratch: BlockBuf,
 }
 
 struct OpenFile {
     file: File,
     name: String,
-    /// In which of the places.
+    /// Index into `places`.
     place: usize,
 }
 
-/// An operation that the kernel has.
+/// An operation that was submitted to the kernel.
 struct UnderWay {
     token: u64,
     what: What,
@@ -120,10 +123,10 @@ enum What {
     File(FileId, Kind),
     Remove {
         name: String,
-        /// What the kernel was given.
+        /// Keeps the path alive for the kernel.
         _path: CString,
     },
-    /// Of this place.
+    /// A directory sync, with the index into `places`.
     SyncNames(usize),
 }
 
@@ -131,9 +134,9 @@ enum Kind {
     Write {
         offset: u64,
         block: BlockBuf,
-        /// As it was asked for.
+        /// The caller requested a durable write.
         durable: bool,
-        /// To be made durable by a sync of its own, once written.
+        /// The write needs a separate sync when it completes.
         sync: bool,
     },
     Sync,
@@ -145,8 +148,8 @@ enum Kind {
 }
 
 impl Ring {
-    /// Makes the folder if it is missing, locks it, and checks that what is written to it can be read back; so with the
-    /// snapshots' folder if that is another.
+    /// Creates the folder if it is missing, locks it, and checks that a test block can be written and read back. Does
+    /// the same for a separate snapshot folder.
     pub fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         check_io_uring()?;
         let mut places = vec![Place::open(folder, options)?];
@@ -156,7 +159,7 @@ impl Ring {
                 action: "creating it",
                 source,
             })?;
-            // Two names of one folder are one folder.
+            // Both paths may lead to the same folder.
             if !is_same(folder, other) {
                 places.push(Place::open(other, options)?);
             }
@@ -185,15 +188,15 @@ impl Ring {
             this.probe(place)?;
             let place = &mut this.places[place];
             if !place.direct && options.durability.is_none() {
-                // Through the page cache, RWF_DSYNC is a sync by another name, in a worker thread of the ring.
+                // With the page cache, RWF_DSYNC is just a sync in a worker thread of the ring.
                 place.durability = Durability::WriteThenSync;
             }
         }
         Ok(this)
     }
 
-    /// Where there are two folders, each must hold its own kind of files only: what stands in the other one is not looked for there,
-    /// and a server that has forgotten what it promised would promise something else.
+    /// With two folders, fails if a file is in the wrong one. Recovery would miss that file, and a server that forgets
+    /// its epochs could make conflicting promises.
     fn check_names(&self, place: usize) -> Result<(), OpenError> {
         let [log, snapshots] = &self.places[..] else { return Ok(()) };
         let (here, there) = if place == 0 { (log, snapshots) } else { (snapshots, log) };
@@ -201,7 +204,7 @@ impl Ring {
         let mut files = Vec::new();
         for entry in fs::read_dir(&here.folder).map_err(failed)? {
             let Ok(file) = entry.map_err(failed)?.file_name().into_string() else { continue };
-            // Beside the snapshots the operator may keep files of his own.
+            // The operator may keep unrelated files in the snapshot folder.
             let is_misplaced = match place {
                 0 => is_beside_snapshots(&file),
                 _ => segment_sequence(&file).is_some() || file == MARKER_NAME,
@@ -231,7 +234,7 @@ impl Ring {
     }
 
     /// Writes a block durably through the ring, reads it back and compares; falls back from O_DIRECT if that is refused.
-    /// Without room for the block nothing is compared.
+    /// Skips the comparison if the disk is full.
     fn probe(&mut self, place: usize) -> Result<(), OpenError> {
         let mut pattern = BlockBuf::zeroed(2 * BLOCK_LEN);
         for (at, byte) in pattern.bytes_mut().iter_mut().enumerate() {
@@ -246,12 +249,13 @@ impl Ring {
             match result {
                 Ok(None) => return Ok(()),
                 Ok(Some(at)) => return Err(OpenError::Rotten { folder: of.folder.clone(), at }),
-                // A full disk must not keep a server from starting to read. What was asked is asked of a file that is there.
+                // A full disk must not keep the server from serving reads. Test O_DIRECT on the existing lock file
+                // instead.
                 Err(DiskError::Full { .. }) => {
                     of.direct = of.direct && of.open_options().open(of.path(LOCK_FILE)).is_ok();
                     return Ok(());
                 }
-                // Not only refusals: a file system that fails with O_DIRECT in any way gets a second chance without.
+                // After any error with O_DIRECT, not only a refusal, retry without it.
                 Err(_) if of.direct => of.direct = false,
                 Err(error) => {
                     let source = io::Error::other(error.to_string());
@@ -265,7 +269,7 @@ impl Ring {
         }
     }
 
-    /// The first byte that reads back different.
+    /// Returns the offset of the first byte that differs when read back.
     fn try_probe(&mut self, place: usize, pattern: &BlockBuf) -> Result<Option<usize>, DiskError> {
         let file = self.create_in(place, PROBE_FILE, pattern.len() as u64)?;
         let mut block = BlockBuf::zeroed(pattern.len());
@@ -287,7 +291,7 @@ impl Ring {
         done.swap_remove(0).result
     }
 
-    /// Where a file of this name stands.
+    /// The index of the folder for a file with this name.
     fn place_of(&self, name: &str) -> usize {
         usize::from(self.places.len() > 1 && is_beside_snapshots(name))
     }
@@ -296,7 +300,7 @@ impl Ring {
         self.places[self.place_of(name)].path(name)
     }
 
-    /// The same, for a name that is about to change.
+    /// Like `path`, and marks the directory as needing a sync.
     fn path_to_change(&mut self, name: &str) -> PathBuf {
         let place = self.place_of(name);
         self.places[place].is_changed = true;
@@ -315,7 +319,7 @@ impl Ring {
         match reserve(&file, len) {
             Ok(()) => Ok(self.adopt(place, name, file)),
             Err(error) => {
-                // The file is new and empty of meaning; if it cannot be removed either, the first error says more.
+                // The new file holds no data. If removing it fails too, the first error is the more useful one.
                 let _ = fs::remove_file(&path);
                 Err(disk_error("reserve", name, len, &error))
             }
@@ -348,7 +352,7 @@ impl Ring {
         Ok(len)
     }
 
-    /// Gives the kernel what is queued. What it does not take now (EAGAIN, EBUSY) it gets with the next wait.
+    /// Submits the queued entries. After EAGAIN or EBUSY, the next wait submits them.
     fn enter(&mut self, want: usize) -> io::Result<()> {
         match self.ring.submit_and_wait(want) {
             Ok(_) => Ok(()),
@@ -357,7 +361,7 @@ impl Ring {
         }
     }
 
-    /// Moves what is complete to `done`; whether the doorbell was among it.
+    /// Moves completions to `done`. Returns whether the doorbell rang.
     fn collect(&mut self, done: &mut Vec<Completion>) -> bool {
         let mut rung = false;
         let mut finished = [(0, 0); UNDER_WAY_MAX + 1];
@@ -418,8 +422,8 @@ impl Ring {
                 let result = match usize::try_from(result) {
                     Ok(written) if written == block.len() => Ok(()),
                     Ok(written) => {
-                        // Short: most often the room has run out, and only the rest of the write says so. What the kernel
-                        // writes in a second call, the first call's RWF_DSYNC does not cover.
+                        // A short write usually means a full disk, but only writing the rest returns that error.
+                        // RWF_DSYNC does not cover the rest, so it needs a sync.
                         sync |= durable;
                         target.write_all_at(&block.bytes()[written..], offset + written as u64)
                     }
@@ -430,7 +434,7 @@ impl Ring {
                 }
                 let result = result.map_err(|error| disk_error("write", name, offset, &error));
                 let took = Some(since.elapsed());
-                // Written through, the two are one.
+                // With write-through, write and sync cannot be timed separately.
                 let took =
                     if durable && !sync { Took { write: None, sync: took } } else { Took { write: took, sync: None } };
                 done.push(Completion { token, block: Some(block), result, took });
@@ -450,7 +454,7 @@ impl Ring {
             }
             Kind::Free => {
                 let result = match -result {
-                    // Not every file system, nor every kernel, can, and some need room for it.
+                    // Not all file systems and kernels can punch holes, and some need free space for it.
                     ..=0 | libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL | libc::ENOSPC | libc::EDQUOT => Ok(()),
                     error => Err(disk_error("free", name, 0, &io::Error::from_raw_os_error(error))),
                 };
@@ -458,7 +462,7 @@ impl Ring {
             }
             Kind::Read { offset, mut block } => {
                 let result = match usize::try_from(result) {
-                    // Short at the end of the file, and the kernel may stop before it: the rest by calls.
+                    // A read can be short even before the end of the file. Read the rest synchronously.
                     Ok(mut filled) => loop {
                         let (at, rest) = (offset + filled as u64, &mut block.bytes_mut()[filled..]);
                         match if rest.is_empty() { Ok(0) } else { target.read_at(rest, at) } {
@@ -468,7 +472,7 @@ impl Ring {
                             }
                             Ok(len) => filled += len,
                             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                            // A file's end within a block: O_DIRECT refuses to go on from there.
+                            // The file ends within a block, and O_DIRECT rejects the unaligned offset.
                             Err(_) if !filled.is_multiple_of(BLOCK_LEN) => {
                                 rest.fill(0);
                                 break Ok(());
@@ -487,7 +491,7 @@ impl Ring {
     fn complete_remove(&mut self, token: u64, name: &str, result: i32, done: &mut Vec<Completion>) {
         let result = match -result {
             ..=0 => Ok(()),
-            // A kernel before 5.11 cannot do it in the background.
+            // Before Linux 5.11, io_uring cannot unlink files.
             libc::EINVAL => self.remove(name),
             error => Err(disk_error("remove", name, 0, &io::Error::from_raw_os_error(error))),
         };
@@ -500,7 +504,7 @@ impl Ring {
             self.places[place].is_changed = true;
             outcome = Err(disk_error("sync", ".", 0, &io::Error::from_raw_os_error(-result)));
         } else if self.places[place + 1..].iter().any(|next| next.is_changed) {
-            // The other folder's turn.
+            // Sync the other folder next.
             outcome = self.submit_names(NameOperation::Sync, token);
             if outcome.is_ok() {
                 return;
@@ -516,7 +520,7 @@ impl Ring {
         place
     }
 
-    /// Has the ring tell when the doorbell is rung, if it does not already.
+    /// Arms the ring's poll of the doorbell, unless it is already armed.
     fn poll_bell(&mut self) {
         if !self.bell_polled {
             let poll = opcode::PollAdd::new(types::Fd(self.bell.event_fd()), libc::POLLIN as u32).build();
@@ -526,12 +530,12 @@ impl Ring {
         }
     }
 
-    /// Whether the thread makes durable writes to this file durable by a call of its own.
+    /// Whether durable writes to this file need an fdatasync by this thread.
     fn syncs_itself(&self, file: FileId) -> bool {
         self.places[self.file(file).place].durability == Durability::WriteThenSync
     }
 
-    /// Writes durably, by calls; how long they took is added to `took`.
+    /// Writes and syncs with blocking system calls, and stores their durations in `took`.
     fn write_and_sync(&self, file: FileId, offset: u64, block: &BlockBuf, took: &mut Took) -> Result<(), DiskError> {
         check_aligned(offset, block);
         let OpenFile { file, name, .. } = self.file(file);
@@ -550,7 +554,7 @@ impl Ring {
     /// Queues an entry; there is room for every operation that may be under way and the doorbell.
     ///
     /// # Safety
-    /// What the entry points to lives until its completion.
+    /// The memory that the entry points to must live until its completion.
     unsafe fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: promised by the caller.
         let pushed = unsafe { self.ring.submission().push(entry) };
@@ -571,9 +575,9 @@ impl Disk for Ring {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     Err(error) => return Err(failed(error)),
                 };
-                // A name that is not UTF-8 is none of ours.
+                // The server's file names are always UTF-8.
                 let Ok(name) = entry.file_name().into_string() else { continue };
-                // Nor is one that would be looked for in the other folder.
+                // Skip names that belong in the other folder.
                 let is_here = self.place_of(&name) == number;
                 if metadata.is_file() && is_here && name != LOCK_FILE && name != PROBE_FILE {
                     entries.push(FileEntry { name, len: metadata.len() });
@@ -732,7 +736,7 @@ impl Disk for Ring {
         if !self.bell.arm() {
             return;
         }
-        // Not in the ring: a kernel before 5.11 knows no end of a wait there.
+        // Use ppoll, because a wait in the ring has no timeout before Linux 5.11.
         let poll = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
         let mut awaited = [poll(self.bell.event_fd()), poll(self.ring.as_raw_fd())];
         let until = libc::timespec { tv_sec: limit.as_secs().cast_signed(), tv_nsec: limit.subsec_nanos().into() };
@@ -740,7 +744,7 @@ impl Disk for Ring {
         // shows in the next `wait`.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
-            // It would end the next pause, too. `wait` finds the bell's bits.
+            // Reset the eventfd, or it would end the next pause too. `wait` still sees the bell's bits.
             self.bell.silence();
         }
         self.bell.disarm();
@@ -777,14 +781,14 @@ impl Drop for Ring {
         while !self.is_idle() {
             self.collect(&mut done);
             if !self.is_idle() && self.enter(1).is_err() {
-                // The kernel may still write from these blocks: they are never given back.
+                // Leak the blocks, because the kernel may still access them.
                 std::mem::forget(std::mem::replace(&mut self.under_way, [const { None }; UNDER_WAY_MAX]));
             }
         }
     }
 }
 
-/// What storage promises of a write or a read; its length.
+/// Asserts that a read or write is aligned and not empty, as `storage` guarantees. Returns its length.
 fn check_aligned(offset: u64, block: &BlockBuf) -> u32 {
     assert!(offset.is_multiple_of(BLOCK_LEN as u64), "a write or read at offset {offset}");
     assert!(!block.is_empty(), "a write or read of nothing");

@@ -1,4 +1,4 @@
-//! A file without a name: room on disk for bytes that are needed once. It is gone when it is closed.
+//! An anonymous temporary file for data that is read once. It disappears when closed.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -8,16 +8,16 @@ use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-/// So much of the file system stays free for others, and as much again as is in the file.
+/// Space that must stay free on the file system, in addition to the file's own size.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
-/// The free space is looked at whenever so much was written.
+/// Bytes written between two checks of the free space.
 const LOOK_EVERY: u64 = 64 << 20;
 
-/// Written bytes go to the device this often.
+/// Bytes written between two syncs.
 const SYNC_EVERY: u64 = 8 << 20;
 
-/// Bytes that are read in the order in which they were written.
+/// A first-in, first-out byte buffer on disk.
 #[derive(Debug)]
 pub struct Scratch {
     file: File,
@@ -26,14 +26,14 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// An empty one on this folder's file system. An error if that has no such files.
+    /// Creates an empty file on the file system of `folder`. Fails if that does not support O_TMPFILE.
     pub fn new(folder: &Path) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
         Ok(Self { file: options.open(folder)?, written: 0, read: 0 })
     }
 
-    /// Appends all of these bytes, or none. An error also if little space is left.
+    /// Appends all of `bytes` or nothing. Also fails if free space is low.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.written + bytes.len() as u64;
         let is_look_due = self.written == 0 || self.written / LOOK_EVERY != end / LOOK_EVERY;
@@ -42,7 +42,8 @@ impl Scratch {
         }
         self.file.write_all_at(bytes, self.written)?;
         if self.written / SYNC_EVERY != end / SYNC_EVERY {
-            // Everything at once would keep the device from the log: this takes at most half of its time.
+            // One large writeback would stall the log. Syncing in steps with pauses uses at most half of the device's
+            // time.
             let begun = Instant::now();
             self.file.sync_data()?;
             thread::sleep(begun.elapsed());

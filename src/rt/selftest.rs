@@ -1,4 +1,4 @@
-//! What the machine lets us do, asked before anything depends on it, and answered in words an operator can act on.
+//! Checks at startup that io_uring is usable, and tells the operator what to change if it is not.
 
 use std::io;
 
@@ -13,23 +13,23 @@ pub enum UringError {
          and io_uring_register"
     )]
     Forbidden {
-        /// The system's words.
+        /// The system's error.
         source: io::Error,
         /// What to allow.
         hint: &'static str,
     },
-    /// The kernel lacks it, or something that we use of it.
+    /// The kernel lacks io_uring or a required operation.
     #[error("this kernel's io_uring is too old or missing ({what}): Linux 5.10 or newer is needed")]
     TooOld {
         /// What is missing.
         what: String,
     },
-    /// Too little memory may be locked, or too few files opened.
+    /// The limit of locked memory or open files is too low.
     #[error(
         "cannot create an io_uring: {source}. Raise this user's limits: locked memory (ulimit -l), open files (ulimit -n)"
     )]
     Limits {
-        /// The system's words.
+        /// The system's error.
         source: io::Error,
     },
 }
@@ -37,7 +37,7 @@ pub enum UringError {
 const SYSCTL: &str = "/proc/sys/kernel/io_uring_disabled";
 
 impl UringError {
-    /// The words for an error of io_uring_setup.
+    /// Classifies an error of io_uring_setup.
     pub(crate) fn from_setup(source: io::Error) -> Self {
         match source.raw_os_error() {
             Some(libc::ENOSYS) => Self::Forbidden {
@@ -64,7 +64,7 @@ fn forbidden_hint() -> &'static str {
     }
 }
 
-/// Makes a small ring and asks for the operations that we use.
+/// Creates a small ring and probes for the required operations.
 pub fn check_io_uring() -> Result<(), UringError> {
     use io_uring::opcode;
 
@@ -104,7 +104,7 @@ mod tests {
     fn where_io_uring_is_forbidden_everything_says_so_and_nothing_panics() {
         for errno in [libc::EPERM, libc::ENOSYS] {
             std::thread::spawn(move || {
-                // As a container's profile does.
+                // Imitate a container's seccomp profile.
                 answer_for_kernel(libc::SYS_io_uring_setup, None, errno).expect("a filter is allowed");
                 let folder = tempfile::tempdir().expect("a folder");
                 let ring = crate::rt::ring::Ring::open(folder.path(), &crate::rt::ring::Options::default());

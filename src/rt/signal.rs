@@ -1,4 +1,4 @@
-//! SIGTERM, SIGINT and SIGHUP, on a plain thread, as a call.
+//! Delivers SIGTERM, SIGINT and SIGHUP to a callback on a plain thread.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -8,10 +8,10 @@ use std::thread;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 
-/// Which signal came.
+/// A received signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// Please end (SIGTERM).
+    /// A request to shut down (SIGTERM).
     Terminate,
     /// Ctrl-C (SIGINT).
     Interrupt,
@@ -29,8 +29,8 @@ impl Drop for Watch {
     }
 }
 
-/// Calls `react` for each SIGTERM, SIGINT and SIGHUP from now on, on a thread called "signals". It may block, and may be called
-/// again: an operator who asks twice means it. A SIGHUP that was ignored when the process began (nohup) stays ignored.
+/// Calls `react` for each SIGTERM, SIGINT and SIGHUP, on a thread called "signals". `react` may block. It also sees
+/// repeated signals, so that an operator can insist. If SIGHUP was ignored at startup (nohup), it stays ignored.
 pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     if !is_ignored(SIGHUP)? {
@@ -73,7 +73,7 @@ mod tests {
         let (sender, receiver) = mpsc::channel();
         let watch = watch(move |signal| sender.send(signal).expect("the test listens")).expect("watches");
         let all = [(SIGTERM, Signal::Terminate), (SIGINT, Signal::Interrupt), (SIGHUP, Signal::HangUp)];
-        // Under nohup the last would not come.
+        // Under nohup the last signal would not arrive.
         for (raw, signal) in all.into_iter().filter(|(raw, _)| *raw != SIGHUP || !is_hang_up_ignored) {
             signal_hook::low_level::raise(raw).expect("raised");
             assert_eq!(receiver.recv().expect("heard"), signal);

@@ -27,27 +27,27 @@ use crate::rt::listener::Accepted;
 pub const READ_MAX: usize = 256 * 1024;
 
 thread_local! {
-    /// Where the executor's connections receive. Borrowed only within one poll.
+    /// The receive buffer shared by the executor's connections. Borrowed only within one poll.
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_MAX].into_boxed_slice());
 
     /// The sockets of this thread's executor, for [`shut_all`].
     static OPEN: RefCell<BTreeSet<RawFd>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// A socket of this thread's is open.
+/// Registers an open socket of this thread.
 pub(super) fn opened(fd: RawFd) {
     OPEN.with_borrow_mut(|open| open.insert(fd));
 }
 
-/// It is about to be closed. Destructors may run when the thread's own are done.
+/// Unregisters a socket before it is closed. This may run after the thread-locals are destroyed.
 pub(super) fn closing(fd: RawFd) {
     let _ = OPEN.try_with(|open| open.borrow_mut().remove(&fd));
 }
 
-/// Shuts down every socket of this thread's: after a panic, when the tasks that own them are lost and will never drop them.
+/// Shuts down all sockets of this thread after a panic, which leaks the tasks that own them.
 pub(super) fn shut_all() {
     for fd in OPEN.take() {
-        // SAFETY: its owner says so before it closes the descriptor, so this one is open.
+        // SAFETY: owners unregister a descriptor before closing it, so this one is open.
         unsafe { libc::shutdown(fd, libc::SHUT_RDWR) };
     }
 }
@@ -70,10 +70,10 @@ impl Stream {
     /// # Panics
     /// Outside an executor.
     pub fn adopt(accepted: Accepted) -> Self {
-        // A connection that was reset already refuses the option: the first read will say so.
+        // This fails if the connection was already reset, which the first read reports.
         let _ = SockRef::from(&accepted.fd).set_nodelay(true);
         opened(accepted.fd.as_raw_fd());
-        // SAFETY: the descriptor is open and nobody else's; the stream is its only owner from here on.
+        // SAFETY: the descriptor is open, and the stream becomes its only owner.
         let stream = unsafe { TcpStream::from_raw_fd(accepted.fd.into_raw_fd()) };
         Self { stream: RefCell::new(stream), peer: accepted.peer, reading: Cell::new(false), writing: Cell::new(false) }
     }
@@ -81,26 +81,26 @@ impl Stream {
     /// Connects to `peer`, for at most `limit`.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(peer, limit).await.map_err(io::Error::from)?;
-        // Where nobody listens, Linux may choose the very port that is dialled as ours, and connect us with ourselves; the
-        // server that is to listen there could not start.
+        // If the port has no listener, Linux may pick it as the local port and connect the socket to itself. The server
+        // that needs the port could then not start.
         // SAFETY: the stream owns the descriptor and lives as long as the borrow.
         let own = SockRef::from(&unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) }).local_addr()?;
         if own.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        // As for an accepted one.
+        // Errors are ignored, as in `adopt`.
         let _ = stream.set_nodelay(true);
         opened(stream.as_raw_fd());
         Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })
     }
 
-    /// Has the kernel find out when the other end is gone without a word: after `limit` with nothing acknowledged, whether
-    /// something was sent or, with probes every quarter of it, not. A process that is stopped still acknowledges.
+    /// Makes the kernel close the connection if the peer acknowledges nothing for `limit`. An idle connection is probed
+    /// every quarter of `limit`. The kernel of a stopped process still acknowledges.
     pub fn watch_peer(&self, limit: Duration) {
         let probe = (limit / 4).max(Duration::from_secs(1));
         let fd = self.fd();
         let socket = SockRef::from(&fd);
-        // A connection that was reset already refuses them: the first read will say so.
+        // These fail if the connection was already reset, which the first read reports.
         let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(probe).with_interval(probe).with_retries(3));
         let _ = socket.set_tcp_user_timeout(Some(limit));
     }
@@ -115,16 +115,17 @@ impl Stream {
         self.reading.get()
     }
 
-    /// How many bytes have arrived that nobody has read.
+    /// The number of bytes in the socket's receive buffer.
     pub fn unread(&self) -> usize {
         let mut len: libc::c_int = 0;
         // SAFETY: the descriptor is open as long as `self`, and FIONREAD writes one int, to a place that lives for the call.
         let failed = unsafe { libc::ioctl(self.fd().as_raw_fd(), libc::FIONREAD, &raw mut len) } != 0;
-        // A socket always knows it; one that does not has nothing to tell.
+        // FIONREAD does not fail on a working socket.
         if failed { 0 } else { usize::try_from(len).unwrap_or(0) }
     }
 
-    /// Waits for bytes and appends what has arrived, at most [`READ_MAX`], to `out`; how many, 0 at the end.
+    /// Waits for data and appends up to [`READ_MAX`] bytes to `out`. Returns their number, or 0 at the end of the
+    /// stream.
     ///
     /// Safe to cancel.
     ///
@@ -144,18 +145,18 @@ impl Stream {
         .await
     }
 
-    /// Like [`Stream::read`], into a buffer of the caller's.
+    /// Like [`Stream::read`], into the caller's buffer.
     pub async fn read_into(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let _one = Exclusive::claim(&self.reading, "two tasks read from one connection");
         poll_fn(|cx| self.poll_read(cx, buffer)).await
     }
 
-    /// Writes what the kernel takes now; `WouldBlock` if that is nothing.
+    /// Writes without waiting. Returns `WouldBlock` if the send buffer is full.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         SockRef::from(&self.fd()).send_with_flags(bytes, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
     }
 
-    /// Writes what the kernel takes, waiting until that is something.
+    /// Waits until at least one byte is written, and returns the number written.
     ///
     /// # Panics
     /// If another task writes, or with nothing to write.
@@ -165,7 +166,7 @@ impl Stream {
         poll_fn(|cx| Pin::new(&mut *self.stream.borrow_mut()).poll_write(cx, bytes)).await
     }
 
-    /// Writes it all, waiting as often as need be.
+    /// Writes all of `bytes`, waiting as needed.
     pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let written = self.write(bytes).await?;
@@ -174,19 +175,19 @@ impl Stream {
         Ok(())
     }
 
-    /// Ends both directions: a task that waits on this connection wakes, and the other end sees the end after what was
-    /// written so far.
+    /// Shuts down both directions. Waiting tasks wake, and the peer sees the end of the stream after the data written
+    /// so far.
     pub fn shutdown(&self) {
         // The other end may be gone already.
         let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Both);
     }
 
-    /// Ends our direction only: the other end sees the end after what was written, and may still send.
+    /// Shuts down the write side. The peer sees the end of the stream after the written data, and may still send.
     pub fn shutdown_write(&self) {
         let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Write);
     }
 
-    /// Ends the other direction only: a task that waits for bytes of this connection wakes to its end.
+    /// Shuts down the read side. A waiting reader wakes and sees the end of the stream.
     pub fn shutdown_read(&self) {
         let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Read);
     }

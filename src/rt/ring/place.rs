@@ -1,4 +1,4 @@
-//! One folder on the machine: how it is opened and locked, and how its files are made durable.
+//! Opens and locks one folder, and chooses how its files are made durable.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -13,17 +13,18 @@ use super::disk_error;
 use crate::rt::selftest::UringError;
 use crate::storage::disk::DiskError;
 
-/// Holds the lock on the folder, and the number of the process that does.
+/// The folder's lock file. It contains the owner's process id.
 pub const LOCK_FILE: &str = ".zoo-server.lock";
 
-/// Choices for a [`Ring`](super::Ring).
+/// Options of a [`Ring`](super::Ring).
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Try O_DIRECT first.
     pub direct: bool,
-    /// How durable writes are made; `None`: as suits the device.
+    /// How writes are made durable; `None` chooses by device.
     pub durability: Option<Durability>,
-    /// How long [`Disk::wait`](crate::storage::disk::Disk::wait) looks for work before it sleeps. Costs a whole core; only where one is free.
+    /// How long [`Disk::wait`](crate::storage::disk::Disk::wait) polls before it sleeps. Spinning takes a whole core,
+    /// so use it only if one is free.
     pub spin: Duration,
     /// Where snapshots and epochs are kept, if not beside the log.
     pub snapshot_folder: Option<PathBuf>,
@@ -35,7 +36,7 @@ impl Default for Options {
     }
 }
 
-/// How a write is made durable. See the file's page.
+/// How a write is made durable. See the documentation of `rt::ring`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// RWF_DSYNC on the write.
@@ -45,11 +46,11 @@ pub enum Durability {
 }
 
 impl Durability {
-    /// For files on the block device with this number (st_dev), as far as the system knows it.
+    /// Chooses the method for a block device (st_dev), based on sysfs.
     pub(super) fn of_device(device: u64) -> Self {
         let device = Path::new("/sys/dev/block").join(format!("{}:{}", libc::major(device), libc::minor(device)));
         let Ok(device) = device.canonicalize() else { return Self::WriteThenSync };
-        // A partition's queue is its disk's.
+        // A partition uses the queue of its disk.
         let queues = [Some(device.join("queue")), device.parent().map(|disk| disk.join("queue"))];
         let Some(queue) = queues.into_iter().flatten().find(|queue| queue.is_dir()) else { return Self::WriteThenSync };
         let says = |name, word| fs::read_to_string(queue.join(name)).is_ok_and(|text| text.trim() == word);
@@ -63,7 +64,7 @@ pub enum OpenError {
     /// No io_uring.
     #[error(transparent)]
     Uring(#[from] UringError),
-    /// Another server has it.
+    /// Another server has locked the folder.
     #[error("the data folder {folder} is in use by {owner}: two servers must not share one", folder = folder.display())]
     Locked {
         /// The folder.
@@ -71,29 +72,29 @@ pub enum OpenError {
         /// "process 4711", as far as known.
         owner: String,
     },
-    /// It cannot be made, read or written.
+    /// The folder cannot be created, read or written.
     #[error("the data folder {folder}: {action} failed: {source}", folder = folder.display())]
     Folder {
         /// The folder.
         folder: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// The system's words.
+        /// The system's error.
         source: io::Error,
     },
-    /// Files of the log beside the snapshots, or the other way round.
+    /// Log files are in the snapshot folder, or the reverse.
     #[error("{files} in {folder} must be in {target}: the log belongs in dataLogDir, snapshots and epochs in \
              dataDir; move these files, or restore the previous folder settings", files = files.join(", "),
              folder = folder.display(), target = target.display())]
     Misplaced {
-        /// All of them.
+        /// The misplaced files.
         files: Vec<String>,
         /// Where they are.
         folder: PathBuf,
-        /// Where they would be looked for.
+        /// Where they belong.
         target: PathBuf,
     },
-    /// It does not give back what was written to it.
+    /// The test block was corrupted when read back.
     #[error("the data folder {folder}: a block that was written and synced read back different at byte {at}: this disk \
              cannot be trusted", folder = folder.display())]
     Rotten {
@@ -104,25 +105,27 @@ pub enum OpenError {
     },
 }
 
-/// One of the folders.
+/// The log folder or the snapshot folder.
 pub(super) struct Place {
     pub(super) folder: PathBuf,
     pub(super) directory: File,
     pub(super) direct: bool,
     pub(super) durability: Durability,
-    /// Names have changed since it was last synced.
+    /// Directory entries have changed since the last sync.
     pub(super) is_changed: bool,
     /// Held for as long as the ring lives.
     _lock: File,
 }
 
 impl Place {
-    /// Makes the folder if it is missing, and locks it. What was renamed by the process before may not be durable yet.
+    /// Creates the folder if it is missing, and locks it. It starts as changed, because renames by the previous process
+    /// may not be durable.
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
         fs::create_dir_all(folder).map_err(failed("creating it"))?;
-        // Its own name has to survive, too; a parent that may not be read, is read-only or knows no syncs has nothing to do for it.
+        // The folder's own entry must be durable too. Skip a parent that is unreadable, is read-only or does not
+        // support syncs.
         let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
         match File::open(parent).map(|parent| parent.sync_all()) {
             Ok(Err(error)) if !matches!(error.kind(), InvalidInput | ReadOnlyFilesystem | Unsupported) => {
@@ -151,7 +154,7 @@ impl Place {
         self.folder.join(name)
     }
 
-    /// Makes the names durable.
+    /// Makes the directory entries durable.
     pub(super) fn sync(&mut self) -> Result<(), DiskError> {
         self.directory.sync_all().map_err(|error| disk_error("sync", ".", 0, &error))?;
         self.is_changed = false;
@@ -176,18 +179,18 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// Has the next read of the file show what is on the medium. Where a sync has failed the page cache keeps what was written and calls
-/// it clean: the next process would believe it, sync it in vain, and lose it with the power after all.
+/// Makes the next read come from the device. After a failed sync, the page cache keeps the written data and marks it
+/// clean. The next process would trust that data, sync it without effect, and lose it in a power failure.
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {
-    // What a killed process has written and not synced is good, and stays.
+    // Unsynced data from a killed process is valid, so save it first.
     file.sync_data()?;
-    // SAFETY: takes no pointer, and the descriptor is open. It is advice: where it is not taken (tmpfs) there is no medium.
+    // SAFETY: takes no pointer, and the descriptor is open. File systems that ignore the advice (tmpfs) have no device.
     unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
     Ok(())
 }
 
-/// Asks btrfs to write the blocks of this new file in place. Otherwise it writes them elsewhere when they are written over, and may
-/// have no room for that although they are reserved. Other file systems do so anyway and refuse the flag.
+/// Disables copy-on-write for a new file on btrfs. Otherwise overwriting reserved blocks can fail for lack of space.
+/// Other file systems write in place anyway and reject the flag.
 pub(super) fn write_in_place(file: &File) {
     /// `FS_NOCOW_FL` of linux/fs.h (`chattr +C`).
     const NOCOW: libc::c_int = 0x0080_0000;
@@ -201,7 +204,7 @@ pub(super) fn write_in_place(file: &File) {
     }
 }
 
-/// Bytes that ordinary users may still write to the folder's file system; no limit if it does not say.
+/// Bytes available to unprivileged users on the folder's file system; `u64::MAX` if unknown.
 pub(super) fn free_bytes(folder: &File) -> u64 {
     // SAFETY: plain numbers, for which zero is a value; the call writes at most their size, and the descriptor is open.
     unsafe {
@@ -229,7 +232,8 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
             Some(libc::EINTR) => {}
-            // Not every file system can reserve; then a later write may find no room, which is an error as any other.
+            // Not every file system can preallocate. A later write may then fail for lack of space, like any other
+            // write.
             Some(libc::EOPNOTSUPP | libc::ENOSYS) => return file.set_len(len),
             _ => return Err(error),
         }
@@ -257,8 +261,8 @@ fn lock_folder(folder: &Path) -> Result<File, OpenError> {
         }
         Err(fs::TryLockError::Error(error)) => return Err(failed(error)),
     }
-    // Only for the other's error message: the lock itself is the kernel's, and goes with the process. A full disk must not
-    // keep a server from starting to read.
+    // The process id is only for a second server's error message; the kernel holds the lock until the process exits.
+    // Ignore errors, because a full disk must not keep the server from serving reads.
     let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
     Ok(lock)
 }
