@@ -1,6 +1,7 @@
-//! The operator's wishes into what every handshake needs: keys, trust, versions and cipher suites.
+//! The server's TLS configuration: keys, trust, protocol versions and cipher suites.
 //!
-//! No session is resumed: ZooKeeper's connections live long, and a client's certificate is then looked at each time.
+//! Session resumption is disabled. ZooKeeper connections are long-lived, and this way every handshake verifies the
+//! client's certificate.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
@@ -20,16 +21,16 @@ use super::trust::Trust;
 /// Whether clients are asked for a certificate (`ssl.clientAuth`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ClientAuth {
-    /// They are not.
+    /// No certificate is requested.
     None,
-    /// They are, and may have none.
+    /// A certificate is requested but optional.
     Want,
-    /// They are, and must have one.
+    /// A certificate is required.
     #[default]
     Need,
 }
 
-/// The versions that are spoken here.
+/// The supported TLS versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
     /// RFC 5246.
@@ -47,13 +48,13 @@ impl Protocol {
     }
 }
 
-/// Why TLS cannot be offered like this.
+/// Why a TLS configuration is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum TlsError {
     /// There is no key.
     #[error("it holds no private key")]
     NoKey,
-    /// A key of a kind that the TLS library does not sign with.
+    /// The TLS library cannot sign with this kind of key.
     #[error(
         "its private key is {0}, which is not supported: use RSA (2048 to 4096 bits), EC (secp256r1 or secp384r1) or Ed25519"
     )]
@@ -61,27 +62,27 @@ pub enum TlsError {
     /// Not a private key.
     #[error("its private key cannot be used: {0}")]
     Key(String),
-    /// A key without a certificate, or with somebody else's.
+    /// The key's certificate is missing, invalid or for another key.
     #[error("its certificate cannot be used: {0}")]
     Certificate(String),
     /// Not a certificate.
     #[error("certificate {0} of the trust store cannot be used: {1}")]
     Trusted(usize, String),
-    /// Nobody could be let in.
+    /// Client authentication is enabled, but the trust store is empty.
     #[error("client authentication is enabled, but no certificate is trusted")]
     NobodyTrusted,
-    /// A client that would trust no server.
+    /// A client's trust store is empty.
     #[error("the trust store has no certificates")]
     NoServerTrusted,
-    /// No version is left.
+    /// None of the configured versions is supported.
     #[error("none of the protocol versions is supported")]
     NoProtocol,
-    /// No cipher suite is left.
+    /// None of the configured cipher suites is supported.
     #[error("none of the cipher suites is supported")]
     NoCipherSuite,
 }
 
-/// What every handshake needs. Cheap to clone.
+/// The configuration for server handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Acceptor {
     config: Arc<ServerConfig>,
@@ -94,8 +95,8 @@ impl fmt::Debug for Acceptor {
     }
 }
 
-/// The cipher suites that are offered; the strongest first. Those of TLS 1.2 without rustls's limit of records:
-/// [`Session::is_worn`](super::Session::is_worn) has a better one.
+/// The offered cipher suites, strongest first. For TLS 1.2, [`Session::is_worn`](super::Session::is_worn) replaces
+/// rustls's record limit with a more precise one.
 fn offered_suites() -> &'static [SupportedCipherSuite] {
     static OFFERED: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
         let suites = ring::DEFAULT_CIPHER_SUITES.iter();
@@ -106,7 +107,7 @@ fn offered_suites() -> &'static [SupportedCipherSuite] {
     &OFFERED
 }
 
-/// To be called once for each suite: what it returns is never freed.
+/// Removes the suite's record limit. Call it once per suite, because the result is leaked.
 fn unlimited(suite: &Tls12CipherSuite) -> SupportedCipherSuite {
     let CipherSuiteCommon { suite: name, hash_provider, .. } = suite.common;
     let common = CipherSuiteCommon { suite: name, hash_provider, confidentiality_limit: u64::MAX };
@@ -120,11 +121,11 @@ pub fn cipher_suites() -> Vec<String> {
 }
 
 fn suite_name(suite: &SupportedCipherSuite) -> String {
-    // Those of TLS 1.3 are TLS13_... here and TLS_... to everybody else.
+    // rustls names the TLS 1.3 suites TLS13_..., but their standard names are TLS_...
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }
 
-/// The cryptography of a server.
+/// The server's crypto provider.
 fn served_provider() -> CryptoProvider {
     CryptoProvider { cipher_suites: offered_suites().to_vec(), ..ring::default_provider() }
 }
@@ -144,11 +145,11 @@ pub(super) fn limited_provider(
 }
 
 impl Acceptor {
-    /// Offers `keys`, to those whom `trusted` vouches for. `suites`: only these, by
-    /// [their names](cipher_suites), if any are named.
+    /// Presents `keys` to clients and verifies their certificates against `trusted`. If given, `suites` restricts the
+    /// cipher suites by [their names](cipher_suites).
     ///
     /// # Errors
-    /// Says what is missing or cannot be used.
+    /// If a setting is missing or unusable.
     pub fn new(
         keys: Keys,
         trusted: Vec<CertificateDer<'static>>,
@@ -177,7 +178,7 @@ impl Acceptor {
         Ok(Self { config: Arc::new(config), key_blocks_max: KEY_BLOCKS_MAX })
     }
 
-    /// As [`Acceptor::new`] makes it, with keys that wear out sooner, for tests.
+    /// Lowers the data limit per key that [`Acceptor::new`] sets, for tests.
     #[cfg(test)]
     pub(crate) fn with_key_blocks_max(self, key_blocks_max: u64) -> Self {
         Self { key_blocks_max, ..self }

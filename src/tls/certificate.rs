@@ -1,7 +1,7 @@
-//! What has to be read out of an X.509 certificate (RFC 5280) besides what webpki checks: the version, the names, the dates and
-//! the key; and a subject as Java writes it (RFC 2253, `X500Principal.getName`), which is a client's identity.
+//! Parses the X.509 fields (RFC 5280) that are needed beyond webpki's checks: version, names, validity and key. Also
+//! formats a subject as Java does (RFC 2253, `X500Principal.getName`), which gives a client's identity.
 //!
-//! The bytes come from clients that are not known yet.
+//! The input comes from unauthenticated clients.
 
 use super::der::{Der, DerError, Item, oid_text, tag};
 
@@ -13,18 +13,18 @@ const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 /// The last second that a certificate can name.
 const FOREVER: i64 = 253_402_300_799;
 
-/// Parts of a certificate, as they lie in its bytes.
+/// The fields of a certificate, borrowed from its encoding.
 #[derive(Clone, Copy, Debug)]
 pub struct Certificate<'a> {
-    /// What is signed.
+    /// The signed part (`tbsCertificate`).
     pub signed: &'a [u8],
     /// 1, 2 or 3.
     pub version: u32,
-    /// Who signed, as a whole sequence.
+    /// The issuer's name, as a complete DER sequence.
     pub issuer: &'a [u8],
-    /// Whose it is, as a whole sequence.
+    /// The subject's name, as a complete DER sequence.
     pub subject: &'a [u8],
-    /// First and last second at which it holds, since 1970.
+    /// The first and last second of validity, in Unix time.
     pub valid: (i64, i64),
     /// The key with its algorithm, as a whole sequence.
     pub key_info: &'a [u8],
@@ -32,7 +32,7 @@ pub struct Certificate<'a> {
     pub key_algorithm: &'a [u8],
     /// The key.
     pub key: &'a [u8],
-    /// What its extensions say of being an authority: nothing, or whether it is one.
+    /// The CA flag of the basic constraints; `None` without that extension.
     pub is_authority: Option<bool>,
     /// The signature's algorithm, without the head of its sequence.
     pub signature_algorithm: &'a [u8],
@@ -41,10 +41,10 @@ pub struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// Takes a certificate apart. Nothing is verified.
+    /// Parses a certificate without verifying it.
     ///
     /// # Errors
-    /// If it has another form.
+    /// If the certificate is malformed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, DerError> {
         let mut outer = Der(bytes);
         let mut parts = outer.sequence()?;
@@ -97,15 +97,15 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether it may have signed others: it says so, or is too old to say.
+    /// Whether it may sign certificates: it has the CA flag, or its version has no extensions.
     pub fn may_sign(&self) -> bool {
         self.is_authority == Some(true) || self.version < 3
     }
 
-    /// Whose it is, as Java writes it.
+    /// The subject in Java's format.
     ///
     /// # Errors
-    /// If it is no name.
+    /// If the subject is malformed.
     pub fn subject_text(&self) -> Result<String, DerError> {
         rfc_2253(self.subject)
     }
@@ -113,7 +113,7 @@ impl<'a> Certificate<'a> {
     /// The common names in its subject.
     ///
     /// # Errors
-    /// If the subject is no name.
+    /// If the subject is malformed.
     pub fn common_names(&self) -> Result<Vec<String>, DerError> {
         let mut names = Vec::new();
         let mut parts = Der(self.subject).sequence()?;
@@ -226,7 +226,7 @@ fn attribute(mut parts: Der<'_>, text: &mut String) -> Result<(), DerError> {
     Ok(())
 }
 
-/// The letters of a string; none for what is no string. Java reads every kind as UTF-8, BMPString included.
+/// Decodes a string item; `None` for other types. Java reads every string type as UTF-8, even BMPString.
 fn string(value: Item<'_>) -> Option<String> {
     let is_string = matches!(
         value.tag,
@@ -241,7 +241,7 @@ fn string(value: Item<'_>) -> Option<String> {
     is_string.then(|| String::from_utf8_lossy(value.body).into_owned())
 }
 
-/// RFC 2253, 2.4: backslashes before what has a meaning, and before blanks at both ends.
+/// Escapes special characters and leading and trailing blanks (RFC 2253, 2.4).
 fn escape(value: &str, text: &mut String) {
     const BLANK: [char; 2] = [' ', '\r'];
     let inner = value.trim_start_matches(BLANK);

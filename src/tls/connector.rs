@@ -1,6 +1,6 @@
-//! What a client needs for its handshakes: which servers it trusts, and the certificate that it shows.
+//! A client's TLS configuration: the servers that it trusts and the certificate that it presents.
 //!
-//! Java decides as follows, and trust stores are made for it:
+//! Verification follows Java's rules, because existing trust stores rely on them:
 //!
 //! - [`Trust`] applies to servers, too: a certificate in the trust store is trusted itself, for example.
 //! - The certificate must have the name of the server. If it has no alternative names, its common name counts.
@@ -24,13 +24,13 @@ use super::trust::Trust;
 /// Whether a server's certificate must have the name by which the client reaches it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HostNames {
-    /// It must.
+    /// The name must match.
     Checked,
     /// Every name will do (`ssl.hostnameVerification=false`).
     Ignored,
 }
 
-/// What every handshake of a client needs. Cheap to clone.
+/// The configuration for client handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Connector {
     config: Arc<ClientConfig>,
@@ -44,11 +44,11 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Trusts the servers for which `trusted` vouches. Servers that ask for a certificate get that of `keys`. `suites`: only these, as for
-    /// an [`Acceptor`](super::Acceptor).
+    /// Verifies servers against `trusted`, and presents `keys` if a server requests a certificate. `suites` restricts
+    /// the cipher suites, as for an [`Acceptor`](super::Acceptor).
     ///
     /// # Errors
-    /// Says what is missing or cannot be used.
+    /// If a setting is missing or unusable.
     pub fn new(
         keys: Option<Keys>,
         trusted: Vec<CertificateDer<'static>>,
@@ -82,7 +82,7 @@ impl Connector {
     pub(super) fn name(&self, host: &str) -> Result<ServerName<'static>, String> {
         match ServerName::try_from(host.to_owned()) {
             Ok(name) => Ok(name),
-            // An address is not sent to the server.
+            // Use an IP address as a placeholder, because it is not sent to the server.
             Err(_) if self.names == HostNames::Ignored => Ok(ServerName::from(std::net::IpAddr::from([0; 4]))),
             Err(_) => Err(format!("{host} is not a valid host name for a certificate")),
         }
@@ -160,7 +160,7 @@ fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result
     Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented }.into())
 }
 
-/// Whether a common name, which may begin with `*.`, is that of a host.
+/// Whether a common name, which may begin with `*.`, matches `host`.
 pub(super) fn is_name_of(common: &str, host: &str) -> bool {
     match common.strip_prefix("*.") {
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
@@ -168,7 +168,7 @@ pub(super) fn is_name_of(common: &str, host: &str) -> bool {
     }
 }
 
-/// An error of a client's connection, for its user.
+/// Describes a client's TLS error for the user.
 pub(super) fn explain(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => format!(

@@ -1,10 +1,10 @@
-//! DER (ITU-T X.690): tags of one byte, definite lengths. What certificates and key stores are made of.
+//! DER (ITU-T X.690), the encoding of certificates and key stores. Supports one-byte tags and definite lengths.
 //!
-//! The bytes may come from anybody: nothing here panics, allocates by a length that was read, or recurses.
+//! The input is untrusted: the parser never panics, recurses, or allocates based on a length in the input.
 
 use thiserror::Error;
 
-/// The tags that are met.
+/// The tags in use.
 pub mod tag {
     #![allow(missing_docs, reason = "ITU-T X.680's own names")]
     pub const BOOLEAN: u8 = 0x01;
@@ -33,7 +33,7 @@ pub mod tag {
     }
 }
 
-/// These bytes are not what they have to be.
+/// The input is malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("malformed DER: {0}")]
 pub struct DerError(pub &'static str);
@@ -41,22 +41,22 @@ pub struct DerError(pub &'static str);
 /// One item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Item<'a> {
-    /// What it is.
+    /// The item's type.
     pub tag: u8,
-    /// What it holds.
+    /// The contents, without tag and length.
     pub body: &'a [u8],
-    /// All of it, with tag and length.
+    /// The complete encoding, with tag and length.
     pub whole: &'a [u8],
 }
 
 impl<'a> Item<'a> {
-    /// What it holds, item by item.
+    /// A reader over the nested items.
     pub const fn items(&self) -> Der<'a> {
         Der(self.body)
     }
 }
 
-/// Items in a row.
+/// A reader over consecutive items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Der<'a>(pub &'a [u8]);
 
@@ -110,7 +110,7 @@ impl<'a> Der<'a> {
         Ok(self.expect(tag::SEQUENCE)?.items())
     }
 
-    /// The next whole number, which has to be small and not negative.
+    /// Reads an integer that must fit in a `u32`.
     pub fn small(&mut self) -> Result<u32, DerError> {
         let body = self.expect(tag::INTEGER)?.body;
         let digits = match body {
@@ -124,7 +124,7 @@ impl<'a> Der<'a> {
         Ok(digits.iter().fold(0, |number, digit| number << 8 | u32::from(*digit)))
     }
 
-    /// The next string of bits, which has to be one of whole bytes.
+    /// Reads a bit string that must consist of whole bytes.
     pub fn bits(&mut self) -> Result<&'a [u8], DerError> {
         match self.expect(tag::BIT_STRING)?.body {
             [0, bytes @ ..] => Ok(bytes),
@@ -132,13 +132,13 @@ impl<'a> Der<'a> {
         }
     }
 
-    /// Nothing may be left.
+    /// Fails if any input remains.
     pub const fn end(&self) -> Result<(), DerError> {
         if self.is_empty() { Ok(()) } else { Err(DerError("trailing data")) }
     }
 }
 
-/// One item of this kind, which holds `parts` one after the other.
+/// Encodes an item whose body is the concatenation of `parts`.
 ///
 /// # Panics
 /// If they are longer than 64 KiB together.
@@ -159,7 +159,7 @@ pub fn oid_text(body: &[u8]) -> String {
     let mut numbers: Vec<u64> = Vec::new();
     let mut number: u64 = 0;
     for byte in body {
-        // Beyond 64 bits no number is known to anybody; it only has to be some text.
+        // No known identifier has a component beyond 64 bits, so overflow is harmless.
         number = number.wrapping_shl(7) | u64::from(byte & 0x7f);
         if byte & 0x80 == 0 {
             if numbers.is_empty() {

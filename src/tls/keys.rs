@@ -1,7 +1,7 @@
-//! The server's private keys with their certificates, as the TLS library can use them, and why it cannot use others.
+//! Loads private keys and their certificates for the TLS library, and explains why a key is unusable.
 //!
-//! Java's keytool writes a key of an elliptic curve without the public key, as RFC 5915 allows. The library requires it, and it is in the
-//! certificate: such a key is encoded again, with both.
+//! Java's keytool omits the public key from EC private keys, as RFC 5915 allows. The library requires it, so such a key
+//! is re-encoded with the public key from its certificate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const SECP521R1: &str = "1.3.132.0.35";
 /// Bits of the RSA keys that the library signs with.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=4096;
 
-/// A private key with the certificates that show whose it is, its own first.
+/// A private key and its certificate chain, leaf first.
 pub struct Identity {
     /// PKCS#8, PKCS#1 or SEC1.
     pub key: PrivateKeyDer<'static>,
@@ -37,22 +37,22 @@ pub struct Identity {
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// Shows no key.
+/// Omits the key.
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Identity(with {} certificates)", self.chain.len())
     }
 }
 
-/// At least one key. Each peer gets the first with which it can do something.
+/// One or more keys. Each peer gets the first one whose signature scheme it supports.
 #[derive(Debug)]
 pub struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl Keys {
-    /// The keys that can be used, and what is wrong with the others.
+    /// Returns the usable keys and an error for each unusable one.
     ///
     /// # Errors
-    /// If none can be used: what is wrong with the first.
+    /// The first key's error, if no key is usable.
     pub fn load(identities: Vec<Identity>) -> Result<(Self, Vec<TlsError>), TlsError> {
         let (mut usable, mut problems) = (Vec::new(), Vec::new());
         for identity in identities {
@@ -103,7 +103,7 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
     let key = match ring::default_provider().key_provider.load_private_key(key) {
         Ok(key) => key,
-        // It was made of both.
+        // The key was rebuilt with the certificate's public key, so a failure means that they do not match.
         Err(_) if is_curve => return Err(stranger()),
         Err(error) => return Err(TlsError::Key(error.to_string())),
     };
@@ -135,7 +135,7 @@ fn unsupported_kind(own: &Certificate<'_>) -> Option<String> {
     }
 }
 
-/// The secret number of a key of an elliptic curve; none if the key is of another kind.
+/// The private scalar of an EC key; `None` for other kinds of keys.
 fn ec_number<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
     let inner = match key {
         PrivateKeyDer::Sec1(key) => key.secret_sec1_der(),
@@ -152,9 +152,9 @@ fn ec_number<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
     Some(parts.expect(tag::OCTET_STRING).ok()?.body)
 }
 
-/// The key with this secret number (RFC 5208 and 5915) and the public key of its certificate.
+/// Encodes an EC key (RFC 5208 and 5915) from its private scalar and the certificate's public key.
 fn with_public_key(number: &[u8], own: &Certificate<'_>) -> PrivateKeyDer<'static> {
-    // The point is a byte, then two numbers as long as the secret one, which may lack its leading zeros.
+    // The point is one byte plus two coordinates of the scalar's full length. The scalar may lack its leading zeros.
     let mut secret = vec![0; (own.key.len() / 2).saturating_sub(number.len())];
     secret.extend_from_slice(number);
     let public = put(tag::BIT_STRING, &[&[0], own.key]);

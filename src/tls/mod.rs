@@ -1,14 +1,15 @@
-//! TLS between clients and servers, as bytes in and bytes out: rustls does the protocol, and this room what ZooKeeper adds to it.
+//! TLS between clients and servers, without I/O. rustls implements the protocol, and this module adds ZooKeeper's
+//! rules.
 //!
-//! | page | idea |
+//! | file | purpose |
 //! |---|---|
-//! | [`acceptor`] | the operator's wishes into what every handshake needs |
-//! | [`connector`] | the same for a client: the servers that it trusts |
-//! | [`keys`] | which private keys can be used; what Java leaves out of them |
-//! | [`session`] | one connection: records in, plaintext out, and back |
-//! | [`trust`] | which clients' certificates are believed, as in Java |
-//! | [`certificate`] | what has to be read out of a certificate; its subject as text (RFC 2253) |
-//! | [`der`] | the encoding beneath |
+//! | [`acceptor`] | the server's configuration |
+//! | [`connector`] | a client's configuration, including the servers that it trusts |
+//! | [`keys`] | loads private keys and restores the parts that Java omits |
+//! | [`session`] | encrypts and decrypts one connection |
+//! | [`trust`] | verifies certificates by Java's rules |
+//! | [`certificate`] | parses certificates and formats their subjects (RFC 2253) |
+//! | [`der`] | the underlying encoding |
 //!
 //! No sockets, no files: `server` moves the bytes, `config` reads the key stores.
 

@@ -1,7 +1,7 @@
-//! One connection's TLS: records that came become plaintext, plaintext becomes records that go.
+//! The TLS state of one connection: decrypts incoming records and encrypts (seals) outgoing plaintext.
 //!
-//! Bounds: rustls holds one record, or one message of a handshake, at most 64 KiB, that has not come completely; everything else
-//! is handed on at once. A caller seals no more than it can send soon.
+//! Bounds: rustls buffers one incomplete record or handshake message, at most 64 KiB. Everything else is passed on at
+//! once. The caller must seal only as much as it can send soon.
 //!
 //! **How long a key lasts.** AES-GCM may encrypt 2^34 blocks of 16 bytes with one key (<https://eprint.iacr.org/2024/051>). TLS 1.3 changes
 //! its keys by itself. TLS 1.2 cannot, so its connections have to end some day ([`Session::is_worn`]). rustls counts records as if each had
@@ -16,8 +16,8 @@ use super::acceptor::Acceptor;
 use super::certificate::Certificate;
 use super::connector::{self, Connector};
 
-/// The first byte of a connection that begins with a TLS handshake (RFC 8446, 5.1: the type of a record). No four-letter word
-/// begins with it, nor does a ZooKeeper handshake, whose first bytes are its length.
+/// The first byte of a TLS handshake (RFC 8446, 5.1: the record type). No four-letter command begins with it, and
+/// neither does the length prefix of a ZooKeeper handshake.
 pub const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The most plaintext that one record holds (RFC 8446, 5.1).
@@ -29,7 +29,7 @@ pub(super) const KEY_BLOCKS_MAX: u64 = 1 << 34;
 /// Bytes of a block of AES.
 const BLOCK: u64 = 16;
 
-/// One connection. See the module's page.
+/// One TLS connection. See the module documentation.
 #[derive(Debug)]
 pub struct Session {
     tls: Connection,
@@ -37,17 +37,17 @@ pub struct Session {
     blocks_left: u64,
 }
 
-/// What the other end's bytes brought besides plaintext.
+/// The state of the connection after processing input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Taken {
     /// More may come.
     Open,
-    /// The other end has said that no more comes.
+    /// The peer has closed its side.
     Ended,
 }
 
 impl Session {
-    /// Awaits a client's first bytes.
+    /// Creates the server side of a connection.
     pub fn new(acceptor: &Acceptor) -> Self {
         let mut connection = ServerConnection::new(acceptor.config())
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
@@ -64,7 +64,7 @@ impl Session {
         let mut connection = ClientConnection::new(connector.config(), connector.name(host)?)
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
         connection.set_buffer_limit(None);
-        // rustls ends it sooner.
+        // On a client, rustls's own record limit applies first.
         Ok(Self { tls: connection.into(), blocks_left: KEY_BLOCKS_MAX })
     }
 
@@ -75,16 +75,16 @@ impl Session {
         }
     }
 
-    /// Whether the handshake goes on still.
+    /// Whether the handshake is still in progress.
     pub fn is_handshaking(&self) -> bool {
         self.tls.is_handshaking()
     }
 
-    /// Takes what has come from the socket; what it holds is appended to `opened`. Behind an error [`Session::unsent`] tells the
-    /// other end of it, and nothing more can be done.
+    /// Decrypts bytes from the socket and appends the plaintext to `opened`. After an error, [`Session::unsent`]
+    /// returns the alert for the peer, and the session is unusable.
     ///
     /// # Errors
-    /// In words for the operator.
+    /// A message for the operator.
     pub fn take(&mut self, mut sealed: &[u8], opened: &mut Vec<u8>) -> Result<Taken, String> {
         while !sealed.is_empty() {
             let len = self.tls.read_tls(&mut sealed).map_err(|error| error.to_string())?;
@@ -105,7 +105,7 @@ impl Session {
         // rustls takes all plaintext when no limit is set, and refuses it only when the connection has failed.
         let _ = self.tls.writer().write_all(plain);
         let records = plain.len().div_ceil(RECORD_MAX) as u64;
-        // Each record has two more: one that is not full, and one for its tag.
+        // Count two extra blocks per record: a partial block and the tag.
         self.blocks_left = self.blocks_left.saturating_sub(plain.len() as u64 / BLOCK + 2 * records);
     }
 
@@ -119,20 +119,20 @@ impl Session {
         self.tls.wants_write()
     }
 
-    /// Appends the records to send: what was sealed, and what the protocol itself has to say (its part of the handshake, an alert).
+    /// Appends the records to send: sealed data, handshake messages and alerts.
     pub fn unsent(&mut self, sealed: &mut Vec<u8>) {
         while self.tls.wants_write() {
             self.tls.write_tls(sealed).expect("a vector takes everything");
         }
     }
 
-    /// Says that nothing more comes.
+    /// Appends the remaining records and `close_notify`.
     pub fn end(&mut self, sealed: &mut Vec<u8>) {
         self.tls.send_close_notify();
         self.unsent(sealed);
     }
 
-    /// Whose the other end's certificate is (RFC 2253), which was verified in the handshake; none if it showed none.
+    /// The subject (RFC 2253) of the peer's verified certificate; `None` if it presented none.
     pub fn client(&self) -> Option<String> {
         let certificate = self.tls.peer_certificates()?.first()?;
         Certificate::parse(certificate).ok()?.subject_text().ok()

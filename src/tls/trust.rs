@@ -1,13 +1,13 @@
-//! Which certificates are believed: those of clients, and by a client those of servers ([`connector`](super::connector)).
+//! Verifies the certificates of clients, and those of servers for a [`connector`](super::connector).
 //!
-//! webpki decides, with three additions, because Java's trust manager (PKIX) decides so and operators' stores are made for it:
+//! webpki does the verification. Three extra rules match Java's trust manager (PKIX), on which existing trust stores
+//! rely:
 //!
-//! - A certificate that lies in the trust store is believed itself, while it holds: the usual way to let in single clients,
-//!   whose certificates signed themselves.
-//! - A certificate of the first version, which has no extensions and so nothing to forbid, is believed if an authority of the
-//!   trust store signed it directly. (webpki takes no certificate below version 3.)
-//! - What lies in the trust store and says that it is no authority vouches for itself alone. (To webpki every anchor is an
-//!   authority.)
+//! - A certificate in the trust store is itself trusted while it is valid. This is the usual way to admit clients with
+//!   self-signed certificates.
+//! - A version 1 certificate has no extensions that could restrict it. It is trusted if a CA in the trust store signed
+//!   it directly. (webpki rejects certificates below version 3.)
+//! - A non-CA certificate in the trust store cannot vouch for others. (webpki treats every anchor as a CA.)
 
 use std::sync::Arc;
 
@@ -23,11 +23,11 @@ use rustls::{
 
 use super::certificate::Certificate;
 
-/// The verifier of clients' certificates. See the module's page.
+/// The verifier of client certificates. See the module documentation.
 #[derive(Debug)]
 pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,
-    /// Those that may sign others.
+    /// The certificates that may sign others.
     roots: Arc<RootCertStore>,
     /// For certificates of version 3; none if the store holds no authority.
     chains: Option<Arc<dyn ClientCertVerifier>>,
@@ -37,10 +37,10 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Trusts what a trust store holds. With `is_mandatory` a client has to have a certificate.
+    /// Trusts the certificates of a trust store. With `is_mandatory`, a client must present a certificate.
     ///
     /// # Errors
-    /// If one of them is not a certificate, with its place in the store.
+    /// The index of an invalid certificate and the reason.
     pub fn new(
         certificates: Vec<CertificateDer<'static>>,
         is_mandatory: bool,
@@ -71,8 +71,8 @@ impl Trust {
         &self.roots
     }
 
-    /// Whether the store vouches for a certificate that webpki cannot judge: it is in the store itself, or is too old for extensions and
-    /// an authority of the store signed it. False: webpki has to judge it.
+    /// Verifies a certificate that webpki cannot: one that is in the store, or one below version 3 that a CA in the
+    /// store signed. Returns false if webpki must decide.
     ///
     /// # Errors
     /// If such a certificate is not trusted or not valid now.
