@@ -1,18 +1,18 @@
-//! Values by how often they came: count, sum, least and most exactly, the rest by HDR buckets.
+//! Histograms with exact count, sum, minimum and maximum. Quantiles come from HDR buckets.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram as Buckets;
 
-/// Longest latency that is told apart, a minute in microseconds; longer ones count as this in quantiles.
+/// One minute in microseconds. Quantiles clamp longer latencies to this value.
 pub const LATENCY_US_MAX: u64 = 60_000_000;
 
-/// Count, sum, least and most of some values.
+/// Count, sum, minimum and maximum of a series of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tally {
-    /// How many.
+    /// The number of values.
     pub count: u64,
-    /// Together; stays at the end of its range rather than wrap.
+    /// Their sum, which saturates instead of wrapping.
     pub sum: u64,
     min: u64,
     max: u64,
@@ -30,7 +30,7 @@ impl Tally {
         self.record_n(value, 1);
     }
 
-    /// Adds a value that came `count` times.
+    /// Adds `value` `count` times.
     pub fn record_n(&mut self, value: u64, count: u64) {
         if count == 0 {
             return;
@@ -41,7 +41,7 @@ impl Tally {
         self.max = self.max.max(value);
     }
 
-    /// Adds another's values.
+    /// Adds the values of `other`.
     pub fn merge(&mut self, other: &Self) {
         self.count += other.count;
         self.sum = self.sum.saturating_add(other.sum);
@@ -49,18 +49,18 @@ impl Tally {
         self.max = self.max.max(other.max);
     }
 
-    /// The least, 0 of none.
+    /// The minimum, or 0 if empty.
     pub fn min(&self) -> u64 {
         if self.count == 0 { 0 } else { self.min }
     }
 
-    /// The most, 0 of none.
+    /// The maximum, or 0 if empty.
     pub fn max(&self) -> u64 {
         self.max
     }
 }
 
-/// Latencies in microseconds. Its memory is fixed; see the room's page.
+/// Latencies in microseconds, in a fixed amount of memory. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Histogram {
     tally: Tally,
@@ -80,13 +80,13 @@ impl Histogram {
         self.record_us(took.as_micros() as u64, count);
     }
 
-    /// The same in microseconds.
+    /// Like `record_n`, with the latency in microseconds.
     pub fn record_us(&mut self, us: u64, count: u64) {
         self.tally.record_n(us, count);
         self.buckets.saturating_record_n(us, count);
     }
 
-    /// Adds another's values.
+    /// Adds the values of `other`.
     pub fn merge(&mut self, other: &Self) {
         self.tally.merge(&other.tally);
         self.buckets.add(&other.buckets).expect("histograms of equal bounds");
@@ -98,14 +98,14 @@ impl Histogram {
         self.buckets.reset();
     }
 
-    /// Count, sum, least and most, microseconds.
+    /// Count, sum, minimum and maximum, in microseconds.
     pub fn tally(&self) -> &Tally {
         &self.tally
     }
 
-    /// The value that `quantile` (0 to 1) of the values do not exceed, microseconds; 0 of none. The most that occurred is exact.
+    /// The latency at `quantile` (0 to 1) in microseconds, or 0 if empty. The maximum is exact.
     pub fn quantile(&self, quantile: f64) -> u64 {
-        // A bucket is told by its upper end, which may lie above every value.
+        // A bucket reports its upper bound, which may exceed every recorded value.
         self.buckets.value_at_quantile(quantile).min(self.tally.max)
     }
 }

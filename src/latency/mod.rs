@@ -1,10 +1,10 @@
-//! How long requests take, and where: histograms that each thread keeps for itself and that are merged when somebody asks
-//! (`mntr`, [`ZookeeperServer::monitor`](crate::server::ZookeeperServer::monitor)). All times are whole microseconds.
+//! Request latencies. Each thread keeps its own histograms, which are merged on demand (`mntr`,
+//! [`ZookeeperServer::monitor`](crate::server::ZookeeperServer::monitor)). All times are whole microseconds.
 //!
-//! **Operations** ([`Operations`]): from the moment when the shard read the bytes that completed the request to the moment when
-//! its answer was given to the socket. Told as `zk_op_<name>_latency_{avg,p50,p99,p999,max,cnt}` for each operation that occurred.
+//! **Operations** ([`Operations`]): from reading a request's last bytes to writing its response to the socket. Reported
+//! as `zk_op_<name>_latency_{avg,p50,p99,p999,max,cnt}` for each operation that occurred.
 //!
-//! **Stages** ([`Stage`]): the parts of that way. Told as `zk_stage_<stage>_{avg,p50,p99,p999,max,cnt}`.
+//! **Stages** ([`Stage`]): the parts of that time. Reported as `zk_stage_<stage>_{avg,p50,p99,p999,max,cnt}`.
 //!
 //! ```text
 //!  read    ├─ decode ─┤─ answer ─┤
@@ -16,31 +16,32 @@
 //!
 //! | stage | from | to | counted |
 //! |---|---|---|---|
-//! | decode | its bytes were read from the socket | all requests that came together are parsed; reads are answered, writes handed to the replica | by request |
-//! | queue | handed to the replica | its batch is on its way: to the log and the followers, or from a follower to the leader | by request |
-//! | log_write | the disk was given a frame | it is written | by frame |
-//! | sync | written | durable | by frame |
-//! | quorum | a leader has sent the proposal; a follower has sent its client's request on | committed; come back committed | by transaction; by request |
-//! | publish | decided: durable, or committed | the version is seen by the shard that is to answer | by answer |
-//! | answer | the answer is made: the reads of a batch are done, or the version is seen | given to the socket | by answer |
+//! | decode | read from the socket | all requests of that read are parsed; reads are answered, writes handed to the replica | per request |
+//! | queue | handed to the replica | the batch is sent to the log and the followers, or from a follower to the leader | per request |
+//! | log_write | a frame is submitted to the disk | written | per frame |
+//! | sync | written | durable | per frame |
+//! | quorum | leader: proposal sent; follower: request forwarded | leader: committed; follower: commit received | leader: per transaction; follower: per request |
+//! | publish | durable or committed | the responding shard has the version | per response |
+//! | answer | the response is ready: the reads of a batch are done, or the version has arrived | written to the socket | per response |
 //!
-//! What a table cannot say:
-//! - A frame is one or more batches: what collected while the frame before was under way. Where the device writes through
-//!   in one command (DSYNC), write and sync are not to be told apart: all of it is `sync`, and `log_write` has no values. Without
-//!   `forceSync` there is no `sync`.
-//! - Requests that come together share their times: the clock is read once for all of them, not once each. So `decode` of a
-//!   client that pipelines is the time of its whole burst, and the reads in it are answered as one.
-//! - Between the stages lies the waking of a thread, which is in the operation's latency and in no stage.
-//! - Of a client that is slow to take its answers, an answer counts as given when the socket was first offered it.
-//! - `auth` and `sasl` are answered on the spot and counted nowhere, as in Apache's server. What never was answered (the
-//!   connection ended, the office of a leader ended) is not counted either.
+//! Notes:
+//! - A frame holds the batches that arrived while the previous frame was written. If the device writes through in one
+//!   command (DSYNC), the whole time counts as `sync`, and `log_write` is empty. Without `forceSync` there is no
+//!   `sync`.
+//! - Requests that arrive together share one clock read. So for a pipelining client, `decode` covers the whole burst,
+//!   and its reads are answered together.
+//! - Thread wake-ups between stages count in the operation's latency but in no stage.
+//! - For a slow reader, the latency ends at the first attempt to write the response.
+//! - `auth` and `sasl` are answered at once and not counted, as in Apache ZooKeeper. Unanswered requests (the
+//!   connection closed, the leader stepped down) are not counted either.
 //!
-//! **Milestones** ([`Milestones`]): Apache's own latencies of a transaction, counted from its making, told in milliseconds under
-//! Apache's names. Where another server made it, its clock counts against ours, as in Apache's server.
+//! **Milestones** ([`Milestones`]): Apache's transaction latencies, measured from the transaction's creation and
+//! reported in milliseconds under Apache's names. If another server created the transaction, they include the clock
+//! skew, as in Apache ZooKeeper.
 //!
-//! **Cost.** A histogram has a fixed number of buckets, two significant digits from 1 µs to [`LATENCY_US_MAX`], about 20 KiB; longer
-//! times count as the longest. It is made when its first value comes and never grows. To record is to find a bucket by the
-//! leading zeros of the value and to add to it: once for all requests that share a time.
+//! **Cost.** A histogram takes about 20 KiB: two significant digits from 1 µs to [`LATENCY_US_MAX`], with longer times
+//! clamped. It is allocated on its first value and never grows. Recording finds a bucket from the value's leading zeros
+//! and adds to it, once for all requests with the same time.
 
 mod histogram;
 mod names;

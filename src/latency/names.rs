@@ -1,6 +1,6 @@
-//! Things that are counted or measured, each with the name under which the operator is told of it.
+//! Enums of metrics, each with its reported name.
 
-/// An enum of them, `ALL` and `name`.
+/// Defines such an enum, with `ALL` and `name`.
 macro_rules! names {
     ($(#[$meta:meta])* $kind:ident { $($(#[$doc:meta])* $variant:ident = $name:expr,)* }) => {
         $(#[$meta])*
@@ -8,10 +8,10 @@ macro_rules! names {
         pub enum $kind { $($(#[$doc])* $variant,)* }
 
         impl $kind {
-            /// All of them, in their order.
+            /// All variants, in declaration order.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// As the operator is told it, without `zk_`.
+            /// The reported name, without the `zk_` prefix.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }

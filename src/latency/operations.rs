@@ -9,14 +9,14 @@ use crate::wire::op::OpCode;
 /// How Apache's server counts an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// In `readlatency`: whatever makes no transaction, `sync` and `ping` among it.
+    /// In `readlatency`: operations without a transaction, including `sync` and `ping`.
     Read,
-    /// In `updatelatency`: what makes a transaction, refused or not.
+    /// In `updatelatency`: operations that create a transaction, even if they fail.
     Update,
 }
 
 impl Kind {
-    /// Of an operation.
+    /// Classifies an operation.
     pub const fn of(op: OpCode) -> Self {
         match op {
             OpCode::CREATE
@@ -37,11 +37,11 @@ impl Kind {
     }
 }
 
-/// Places of histograms: the operations of a client, and the last for numbers that mean nothing.
+/// Number of histograms: one per client operation, and a last one for unknown opcodes.
 const PLACES: usize = 34;
 const UNKNOWN: usize = PLACES - 1;
 
-/// Where an operation's histogram is.
+/// The index of an operation's histogram.
 const fn place(op: OpCode) -> usize {
     match op.0 {
         number @ 0..=22 => number as usize,
@@ -52,7 +52,7 @@ const fn place(op: OpCode) -> usize {
     }
 }
 
-/// The operation whose histogram is there; `None` for [`UNKNOWN`].
+/// The operation for a histogram index; `None` for [`UNKNOWN`].
 const fn at_place(place: usize) -> Option<OpCode> {
     match place {
         0..=22 => Some(OpCode(place as i32)),
@@ -63,17 +63,17 @@ const fn at_place(place: usize) -> Option<OpCode> {
     }
 }
 
-/// The operations' latencies as one shard saw them, or several merged.
+/// Latencies by operation, from one shard or merged from several.
 #[derive(Clone, Debug, Default)]
 pub struct Operations(Table<PLACES>);
 
 impl Operations {
-    /// Adds what `count` requests of this operation took, each.
+    /// Records `count` requests, each with the latency `took`.
     pub fn record_n(&mut self, op: OpCode, took: Duration, count: u64) {
         self.0.record_n(place(op), took, count);
     }
 
-    /// Adds another's values.
+    /// Adds the values of `other`.
     pub fn merge(&mut self, other: &Self) {
         self.0.merge(&other.0);
     }
@@ -91,7 +91,7 @@ impl Operations {
         })
     }
 
-    /// All of a kind together.
+    /// The merged histogram of all operations of one kind.
     pub fn of_kind(&self, kind: Kind) -> Histogram {
         let mut merged = Histogram::default();
         for (place, histogram) in self.0.filled() {
@@ -102,7 +102,7 @@ impl Operations {
         merged
     }
 
-    /// Count, sum, least and most of all together, microseconds.
+    /// Count, sum, minimum and maximum over all operations, in microseconds.
     pub fn tally(&self) -> Tally {
         let mut tally = Tally::default();
         self.0.filled().for_each(|(_, histogram)| tally.merge(histogram.tally()));

@@ -1,4 +1,4 @@
-//! The stages of a request, and the milestones of a transaction; see the room's page for what each of them is.
+//! The stages of a request and the milestones of a transaction. The `latency` module documentation defines them.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ macro_rules! named {
         pub struct $table(Table<{ $kind::ALL.len() }>);
 
         impl $table {
-            /// Adds what it took for `count` of them together.
+            /// Records the latency `took` `count` times.
             pub fn record_n(&mut self, which: $kind, took: Duration, count: u64) {
                 self.0.record_n(which as usize, took, count);
             }
 
-            /// Adds another's values.
+            /// Adds the values of `other`.
             pub fn merge(&mut self, other: &Self) {
                 self.0.merge(&other.0);
             }
@@ -31,7 +31,7 @@ macro_rules! named {
                 self.0.reset();
             }
 
-            /// The values of one; `None` if none was ever recorded.
+            /// The histogram of `which`; `None` if nothing was ever recorded.
             pub fn get(&self, which: $kind) -> Option<&Histogram> {
                 self.0.get(which as usize)
             }
@@ -40,31 +40,31 @@ macro_rules! named {
 }
 
 named! {
-    /// A part of a request's way.
+    /// A stage in the processing of a request.
     Stage {
-        /// Read from the socket to parsed and handed on.
+        /// From the socket read until the request is parsed and dispatched.
         Decode = "decode",
-        /// Handed to the replica to on its way.
+        /// From the hand-over to the replica until the batch is sent.
         Queue = "queue",
         /// The log's write.
         LogWrite = "log_write",
         /// The log's sync.
         Sync = "sync",
-        /// On its way to committed.
+        /// From sending the request or proposal until the commit.
         Quorum = "quorum",
-        /// Decided to seen by the shard.
+        /// From the commit until the shard has the version.
         Publish = "publish",
-        /// Ready to given to the socket.
+        /// From the finished response until it is written to the socket.
         Answer = "answer",
     }
-    /// The stages' latencies as one thread saw them, or several merged.
+    /// Latencies by stage, from one thread or merged from several.
     Stages
 }
 
 named! {
-    /// How far a transaction has come, counted from when it was made, under the names of Apache's server.
+    /// A point in a transaction's life, timed from its creation and named as in Apache ZooKeeper.
     Milestone {
-        /// A follower has it from the leader.
+        /// A follower has received the proposal.
         Proposed = "proposal_latency",
         /// The leader's own log has it.
         Acknowledged = "proposal_ack_creation_latency",
@@ -72,7 +72,7 @@ named! {
         Committed = "quorum_ack_latency",
         /// A follower or an observer knows that a quorum has it.
         CommitHeard = "commit_propagation_latency",
-        /// It is on its way to those who read.
+        /// It is being published to readers.
         Applied = "propagation_latency",
     }
     /// The milestones' latencies as a server saw them.

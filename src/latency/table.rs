@@ -1,4 +1,4 @@
-//! Histograms by number. Each is made when its first value comes.
+//! An array of histograms, each allocated on its first value.
 
 use std::time::Duration;
 
@@ -24,7 +24,6 @@ impl<const N: usize> Table<N> {
         }
     }
 
-    /// Adds another's values.
     pub(super) fn merge(&mut self, other: &Self) {
         for (mine, others) in self.histograms.iter_mut().zip(&other.histograms) {
             if let Some(others) = others {
@@ -38,12 +37,12 @@ impl<const N: usize> Table<N> {
         self.histograms.iter_mut().flatten().for_each(|histogram| histogram.reset());
     }
 
-    /// One of them; `None` if nothing was ever recorded in it.
+    /// The histogram at `number`; `None` if nothing was ever recorded in it.
     pub(super) fn get(&self, number: usize) -> Option<&Histogram> {
         self.histograms[number].as_deref()
     }
 
-    /// Those that hold values, by number.
+    /// The non-empty histograms and their indexes.
     pub(super) fn filled(&self) -> impl Iterator<Item = (usize, &Histogram)> {
         let all = self.histograms.iter().map(Option::as_deref).enumerate();
         all.filter_map(|(number, histogram)| Some((number, histogram?)))
