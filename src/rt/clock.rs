@@ -1,4 +1,4 @@
-//! The monotonic clock and the wall clock, which are only read here. A read costs tens of nanoseconds, so read once per
+//! The monotonic clock and the wall clock for all higher layers. A read costs tens of nanoseconds, so read once per
 //! turn, not per request.
 
 use std::sync::OnceLock;

@@ -35,7 +35,7 @@
 //! ensemble.start()?;
 //!
 //! ensemble.member(0).create("/config", b"one")?;
-//! assert_eq!(ensemble.member(1).get("/config")?.0, b"one", "whoever is asked");
+//! assert_eq!(ensemble.member(1).get("/config")?.0, b"one", "any member sees the write");
 //!
 //! // One server crashes. The others keep a quorum, and it catches up after its restart.
 //! ensemble.member(2).crash();

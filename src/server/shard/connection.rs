@@ -104,12 +104,7 @@ pub(super) enum Queued {
         received: Instant,
     },
     /// A request that waits for the writes before it.
-    Read {
-        xid: Xid,
-        op: OpCode,
-        body: Box<[u8]>,
-        received: Instant,
-    },
+    Read { xid: Xid, op: OpCode, body: Box<[u8]>, received: Instant },
     /// A finished response that waits for earlier requests.
     Answer {
         frame: Box<[u8]>,
