@@ -1,10 +1,10 @@
-//! DER (ITU-T X.690): tags of one byte, definite lengths. What certificates and key stores are made of.
+//! DER (ITU-T X.690), the encoding of certificates and key stores. Supports one-byte tags and definite lengths.
 //!
-//! The bytes may come from anybody: nothing here panics, allocates by a length that was read, or recurses.
+//! The input is untrusted: the parser never panics, recurses, or allocates based on a length in the input.
 
 use thiserror::Error;
 
-/// The tags that are met.
+/// The tags in use.
 pub mod tag {
     #![allow(missing_docs, reason = "ITU-T X.680's own names")]
     pub const BOOLEAN: u8 = 0x01;
@@ -33,7 +33,7 @@ pub mod tag {
     }
 }
 
-/// These bytes are not what they have to be.
+/// The input is malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("malformed DER: {0}")]
 pub struct DerError(pub &'static str);
@@ -41,22 +41,22 @@ pub struct DerError(pub &'static str);
 /// One item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Item<'a> {
-    /// What it is.
+    /// The item's type.
     pub tag: u8,
-    /// What it holds.
+    /// The contents, without tag and length.
     pub body: &'a [u8],
-    /// All of it, with tag and length.
+    /// The complete encoding, with tag and length.
     pub whole: &'a [u8],
 }
 
 impl<'a> Item<'a> {
-    /// What it holds, item by item.
+    /// A reader over the nested items.
     pub const fn items(&self) -> Der<'a> {
         Der(self.body)
     }
 }
 
-/// Items in a row.
+/// A reader over consecutive items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Der<'a>(pub &'a [u8]);
 
@@ -73,22 +73,22 @@ impl<'a> Der<'a> {
 
     /// The next item, of any kind.
     pub fn any(&mut self) -> Result<Item<'a>, DerError> {
-        let (&tag, rest) = self.0.split_first().ok_or(DerError("it ends too early"))?;
+        let (&tag, rest) = self.0.split_first().ok_or(DerError("unexpected end of data"))?;
         if tag & 0x1f == 0x1f {
-            return Err(DerError("a tag of several bytes"));
+            return Err(DerError("multi-byte tag"));
         }
-        let (&first, rest) = rest.split_first().ok_or(DerError("it ends too early"))?;
+        let (&first, rest) = rest.split_first().ok_or(DerError("unexpected end of data"))?;
         let (len, head) = match first {
             0..=0x7f => (usize::from(first), 2),
             0x80 => return Err(DerError("an indefinite length (BER)")),
             0x81..=0x84 => {
                 let count = usize::from(first & 0x7f);
-                let digits = rest.get(..count).ok_or(DerError("it ends too early"))?;
+                let digits = rest.get(..count).ok_or(DerError("unexpected end of data"))?;
                 (digits.iter().fold(0, |len: usize, digit| len << 8 | usize::from(*digit)), 2 + count)
             }
             _ => return Err(DerError("a length beyond 4 GiB")),
         };
-        let end = head.checked_add(len).filter(|end| *end <= self.0.len()).ok_or(DerError("it ends too early"))?;
+        let end = head.checked_add(len).filter(|end| *end <= self.0.len()).ok_or(DerError("unexpected end of data"))?;
         let item = Item { tag, body: &self.0[head..end], whole: &self.0[..end] };
         self.0 = &self.0[end..];
         Ok(item)
@@ -97,7 +97,7 @@ impl<'a> Der<'a> {
     /// The next item, which has to be of this kind.
     pub fn expect(&mut self, tag: u8) -> Result<Item<'a>, DerError> {
         let item = self.any()?;
-        if item.tag == tag { Ok(item) } else { Err(DerError("another kind of item than expected")) }
+        if item.tag == tag { Ok(item) } else { Err(DerError("unexpected tag")) }
     }
 
     /// The next item if it is of this kind.
@@ -110,35 +110,35 @@ impl<'a> Der<'a> {
         Ok(self.expect(tag::SEQUENCE)?.items())
     }
 
-    /// The next whole number, which has to be small and not negative.
+    /// Reads an integer that must fit in a `u32`.
     pub fn small(&mut self) -> Result<u32, DerError> {
         let body = self.expect(tag::INTEGER)?.body;
         let digits = match body {
             [0, rest @ ..] => rest,
             [first, ..] if *first < 0x80 => body,
-            _ => return Err(DerError("a number below zero")),
+            _ => return Err(DerError("negative integer")),
         };
         if digits.len() > 4 {
-            return Err(DerError("a number that is too large"));
+            return Err(DerError("integer too large"));
         }
         Ok(digits.iter().fold(0, |number, digit| number << 8 | u32::from(*digit)))
     }
 
-    /// The next string of bits, which has to be one of whole bytes.
+    /// Reads a bit string that must consist of whole bytes.
     pub fn bits(&mut self) -> Result<&'a [u8], DerError> {
         match self.expect(tag::BIT_STRING)?.body {
             [0, bytes @ ..] => Ok(bytes),
-            _ => Err(DerError("a string of bits that ends within a byte")),
+            _ => Err(DerError("bit string is not byte-aligned")),
         }
     }
 
-    /// Nothing may be left.
+    /// Fails if any input remains.
     pub const fn end(&self) -> Result<(), DerError> {
-        if self.is_empty() { Ok(()) } else { Err(DerError("something behind the end")) }
+        if self.is_empty() { Ok(()) } else { Err(DerError("trailing data")) }
     }
 }
 
-/// One item of this kind, which holds `parts` one after the other.
+/// Encodes an item whose body is the concatenation of `parts`.
 ///
 /// # Panics
 /// If they are longer than 64 KiB together.
@@ -159,7 +159,7 @@ pub fn oid_text(body: &[u8]) -> String {
     let mut numbers: Vec<u64> = Vec::new();
     let mut number: u64 = 0;
     for byte in body {
-        // Beyond 64 bits no number is known to anybody; it only has to be some text.
+        // No known identifier has a component beyond 64 bits, so overflow is harmless.
         number = number.wrapping_shl(7) | u64::from(byte & 0x7f);
         if byte & 0x80 == 0 {
             if numbers.is_empty() {
