@@ -320,7 +320,7 @@ fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
             };
             *refused.entry(error.replace(|letter: char| letter.is_ascii_digit(), "")).or_default() += 1;
             // A segment is prepared only behind one that is durably in use, here too.
-            assert!(!error.contains("was prepared behind it"), "operation {operations}, image {seed}: {error}");
+            assert!(!error.contains("the later segment"), "operation {operations}, image {seed}: {error}");
         }
     }
     println!("without syncs: {recovered} images recovered to a prefix, refused {refused:?}");

@@ -106,7 +106,10 @@ pub fn scan_segment(bytes: &[u8], sequence: u64, show: &mut dyn FnMut(LogItem<'_
             show(LogItem::Header(header));
             let mut sound = true;
             if header.sequence != sequence || header.segment_len != bytes.len() as u64 {
-                let what = format!("the header of segment {:x} of {} bytes", header.sequence, header.segment_len);
+                let what = format!(
+                    "header does not match the file: it describes segment {:x} of {} bytes",
+                    header.sequence, header.segment_len
+                );
                 show(LogItem::Damaged { offset: 0, what });
                 sound = false;
             }

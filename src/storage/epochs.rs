@@ -270,11 +270,9 @@ impl Copies {
             }
         }
         match damaged {
-            Some(name) if saved.newest.is_none() => Err(StorageError::damaged(
-                name,
-                0,
-                "what this server promised cannot be read in either file".to_owned(),
-            )),
+            Some(name) if saved.newest.is_none() => {
+                Err(StorageError::damaged(name, 0, "neither copy of the epoch file is readable".to_owned()))
+            }
             _ => Ok(saved),
         }
     }
@@ -384,7 +382,9 @@ pub(super) fn read_text(disk: &mut dyn Disk, name: &str) -> Result<Option<Epoch>
     let epoch = if plain { str::from_utf8(text).ok().and_then(|text| text.parse().ok()) } else { None };
     match epoch.filter(|&epoch| epoch <= EPOCH_MAX) {
         Some(epoch) => Ok(Some(Epoch(epoch))),
-        None => Err(StorageError::damaged(name, 0, format!("{:?} is no epoch", String::from_utf8_lossy(&bytes)))),
+        None => {
+            Err(StorageError::damaged(name, 0, format!("{:?} is not a valid epoch", String::from_utf8_lossy(&bytes))))
+        }
     }
 }
 

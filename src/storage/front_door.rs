@@ -65,10 +65,10 @@ pub enum OperationError {
         given: i32,
     },
     /// Not an absolute path as ZooKeeper wants them, or one that is the server's own.
-    #[error("{0:?} is not a path that can be changed")]
+    #[error("path {0:?} is invalid or reserved")]
     BadPath(String),
     /// Path and data are more than a record may hold.
-    #[error("{len} bytes, at most {len_max} are allowed")]
+    #[error("transaction too large: {len} bytes, at most {len_max} are allowed")]
     TooLong {
         /// Bytes of the transaction.
         len: usize,
@@ -286,7 +286,7 @@ impl Storage {
         }
         self.admit(len)?;
         let applied = self.tree.apply(&record.header, &record.txn, &mut Vec::new());
-        assert!(applied.err == ErrorCode::OK, "{op} of {zxid} was checked and came to {:?}", applied.err);
+        assert!(applied.err == ErrorCode::OK, "{op} at {zxid} passed validation but failed with {:?}", applied.err);
         if let Some(digest) = &mut record.digest {
             digest.tree = self.tree.view().digest();
             self.record.clear();

@@ -184,7 +184,7 @@ pub fn kind_of(payload: &[u8]) -> Result<Option<RecordKind>, ImageError> {
         Some(&SESSION) => Ok(Some(RecordKind::Sessions)),
         Some(&LIST) => Ok(Some(RecordKind::Lists)),
         Some(&ZNODE) => Ok(Some(RecordKind::Znodes)),
-        Some(_) => Err((0, "a record of unknown kind")),
+        Some(_) => Err((0, "unknown record kind")),
     }
 }
 
@@ -203,7 +203,7 @@ impl<'a> ImageRecords<'a> {
 
     fn bytes(&mut self, len: usize) -> Result<&'a [u8], ImageError> {
         let bytes = self.payload.get(self.at..).and_then(|rest| rest.get(..len));
-        let bytes = bytes.ok_or((self.at, "a record that is longer than its frame"))?;
+        let bytes = bytes.ok_or((self.at, "record is longer than its frame"))?;
         self.at += len;
         Ok(bytes)
     }
@@ -234,12 +234,12 @@ impl<'a> ImageRecords<'a> {
                 let number = self.u32()?;
                 let len = self.u32()? as usize;
                 let mut reader = Reader::new(self.bytes(len)?);
-                let list = AclList::decode(&mut reader).map_err(|_| (start, "a list that cannot be read"))?;
+                let list = AclList::decode(&mut reader).map_err(|_| (start, "malformed ACL"))?;
                 Ok(ImageRecord::List { number, list })
             }
             [ZNODE] => {
                 let len = self.u32()? as usize;
-                let path = str::from_utf8(self.bytes(len)?).map_err(|_| (start, "a path that is not UTF-8"))?;
+                let path = str::from_utf8(self.bytes(len)?).map_err(|_| (start, "path is not valid UTF-8"))?;
                 let data = match self.u32()? {
                     NULL_LEN => None,
                     len => Some(self.bytes(len as usize)?),
@@ -258,7 +258,7 @@ impl<'a> ImageRecords<'a> {
                 };
                 Ok(ImageRecord::Znode { path, data, list, stat })
             }
-            _ => Err((start, "a record of unknown kind")),
+            _ => Err((start, "unknown record kind")),
         }
     }
 }
@@ -289,7 +289,7 @@ pub fn decode_znodes(payload: &[u8], lists: &ListNumbers, part: &mut Part) -> Re
         };
         let acl = match list {
             u32::MAX => AclId::OPEN,
-            number => *lists.get(&number).ok_or((0, "a znode with a list that is not in the snapshot"))?,
+            number => *lists.get(&number).ok_or((0, "znode refers to an ACL that is not in the snapshot"))?,
         };
         part.add(path, data, acl, stat);
     }

@@ -342,7 +342,7 @@ fn load_snapshot(
         (Some(expected), Some(found)) if expected != found => Err(StorageError::Foreign {
             file: name.to_owned(),
             offset: field::LOG_ID as u64,
-            what: format!("it is of log {found:016x}, the segments of {expected:016x}"),
+            what: format!("its log id is {found:016x}, but the segments have {expected:016x}"),
         }),
         _ => load_frames(disk, &mut reader, options, &mut |read| progress(Progress::Snapshot { zxid, read, len })),
     };
@@ -430,7 +430,7 @@ fn load_frames(
         }
     }
     if load.counts != [info.sessions, info.acls, info.znodes] {
-        return Err(StorageError::damaged(&name, 0, "the header's counts are not those of the records"));
+        return Err(StorageError::damaged(&name, 0, "the record counts do not match the header"));
     }
     let Load { loader, sessions, .. } = load;
     let tree = match options.threads {

@@ -567,7 +567,7 @@ impl Disk for SimDisk {
     fn close(&mut self, file: FileId) {
         let mut device = self.device();
         let is_meant = |under: &UnderWay| matches!(under.work, Work::File(of, _) if of == file);
-        assert!(!device.under_way.iter().any(is_meant), "closed while something is under way");
+        assert!(!device.under_way.iter().any(is_meant), "file closed with an operation in flight");
         device.open.remove(&file.0);
     }
 
@@ -607,14 +607,14 @@ impl Disk for SimDisk {
 
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError> {
         let mut device = self.device();
-        assert!(device.under_way.len() < UNDER_WAY_MAX, "too much under way");
+        assert!(device.under_way.len() < UNDER_WAY_MAX, "too many operations in flight");
         let (_, name) = device.file(file);
         if device.is_cut() {
             return Err(failed("submit", &name, 0, "the power is off"));
         }
         if let Operation::Write { offset, block, .. } = &operation {
-            assert!(offset.is_multiple_of(BLOCK_LEN as u64), "a write at {offset}");
-            assert!(!block.is_empty(), "a write of nothing");
+            assert!(offset.is_multiple_of(BLOCK_LEN as u64), "unaligned write at {offset}");
+            assert!(!block.is_empty(), "empty write");
         }
         let is_at_once = device.writes_at_once && matches!(operation, Operation::Write { durable: true, .. });
         let work = Work::File(file, operation);
@@ -629,7 +629,7 @@ impl Disk for SimDisk {
 
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError> {
         let mut device = self.device();
-        assert!(device.under_way.len() < UNDER_WAY_MAX, "too much under way");
+        assert!(device.under_way.len() < UNDER_WAY_MAX, "too many operations in flight");
         if device.is_cut() {
             return Err(failed("submit", "", 0, "the power is off"));
         }

@@ -32,25 +32,25 @@ pub const NOTIFICATION_VERSION: i32 = 2;
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ElectionDecodeError {
     /// A negative first number that is no version of the handshake.
-    #[error("unknown version {0} of the handshake")]
+    #[error("unknown handshake version {0}")]
     HelloVersion(i64),
     /// The addresses of a handshake have an impossible length.
-    #[error("addresses of {0} bytes in a handshake; 1 to {HELLO_ADDRESSES_MAX} are allowed")]
+    #[error("invalid address length {0} in handshake; 1 to {HELLO_ADDRESSES_MAX} bytes are allowed")]
     AddressesLength(i32),
     /// An address is not `host:port`.
     #[error("\"{0}\" is not an address of the form host:port")]
     Address(String),
     /// A frame has an impossible length.
-    #[error("a frame of {0} bytes; 1 to {FRAME_MAX} are allowed")]
+    #[error("invalid frame length {0}; 1 to {FRAME_MAX} bytes are allowed")]
     FrameLength(i32),
     /// A notification is shorter than its version is.
     #[error("a notification of {0} bytes is too short")]
     Short(usize),
     /// The configuration in a notification has an impossible length.
-    #[error("a configuration of {0} bytes in a notification")]
+    #[error("invalid configuration length {0} in notification")]
     ConfigLength(i32),
     /// The number names no state of a server.
-    #[error("no such state of a server: {0}")]
+    #[error("unknown server state {0}")]
     State(i32),
 }
 

@@ -15,10 +15,10 @@ pub enum DecodeError {
     #[error("unreasonable length {0}")]
     BadLength(i32),
     /// Null where a path has to be.
-    #[error("null where a path has to be")]
+    #[error("path must not be null")]
     NullPath,
     /// Null where the id of an access control list's entry has to be.
-    #[error("null where an id has to be")]
+    #[error("ACL id must not be null")]
     NullId,
     /// A number that names no kind of record.
     #[error("no such record type: {0}")]

@@ -198,7 +198,7 @@ fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Opt
     let missing = || StorageError::Missing {
         file: segment_name(index.segments.first().map_or(0, |first| first.header.sequence)),
         offset: 0,
-        what: format!("the log begins behind {reach}, and no snapshot from there to {to} is here"),
+        what: format!("the log starts after {reach}, and no snapshot exists between that zxid and {to}"),
     };
     Ok(Some(problem.unwrap_or_else(missing)))
 }
@@ -256,7 +256,7 @@ fn keep(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) -> Result<
 }
 
 fn unreachable_before(index: &LogIndex, to: Zxid) -> ! {
-    panic!("the log is to be cut behind {to}, but begins behind {:?}: that was checked before", index.reaches_back_to())
+    panic!("cannot truncate after {to}: the log starts after {:?}, despite an earlier check", index.reaches_back_to())
 }
 
 /// The records up to `to`; nothing if there are none.

@@ -280,10 +280,10 @@ impl LogCore {
     }
 
     fn handle_append(&mut self, batch: Batch) {
-        assert!(!self.closing, "batch {} appended behind a close", batch.first());
-        assert!(!self.is_rebuilding(), "batch {} appended while the log is cut or replaced", batch.first());
+        assert!(!self.closing, "batch {} appended after close", batch.first());
+        assert!(!self.is_rebuilding(), "batch {} appended while the log is truncated or replaced", batch.first());
         let last = self.queue.back().map_or(self.end.zxid, Batch::last);
-        assert!(batch.first() > last, "batch {} appended behind {last}", batch.first());
+        assert!(batch.first() > last, "batch {} appended after {last}", batch.first());
         let longest = batch.record_len_max();
         let longest_allowed = self.options.record_len_max + RECORD_HEADER_LEN;
         assert!(longest <= longest_allowed, "a record of {longest} bytes, at most {longest_allowed} are allowed");
@@ -291,13 +291,13 @@ impl LogCore {
     }
 
     fn handle_snapshot(&mut self, source: Box<dyn SnapshotSource>) {
-        assert!(!self.is_snapshotting(), "a snapshot was asked for while another is under way");
+        assert!(!self.is_snapshotting(), "snapshot requested while another is in progress");
         self.snapshot_waiting = Some(source);
     }
 
     fn handle_control(&mut self, control: Control) {
-        assert!(!self.closing, "a command behind a close");
-        assert!(!self.is_rebuilding(), "a command while the log is cut or replaced");
+        assert!(!self.closing, "command received after close");
+        assert!(!self.is_rebuilding(), "command received while the log is truncated or replaced");
         let last = self.queue.back().map_or(self.end.zxid, Batch::last);
         self.controls.push_back((last, control));
     }

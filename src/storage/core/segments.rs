@@ -111,7 +111,7 @@ impl LogCore {
             return false;
         }
         let Next::Ready(segment) = mem::replace(&mut self.next, Next::Absent) else { return false };
-        assert!(self.end == self.durable, "a segment was left with a frame under way");
+        assert!(self.end == self.durable, "segment rolled with a frame in flight");
         self.end = Position { sequence: segment.sequence, offset: SEGMENT_HEADER_LEN as u64, ..self.end };
         if let Some(full) = self.current.replace(segment) {
             self.retired.push(Retired { file: full.file, synced: self.options.force_sync });

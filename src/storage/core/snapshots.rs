@@ -267,7 +267,7 @@ impl LogCore {
                 reader.next_frame_or_header(disk)?;
                 if reader.is_complete() {
                     if reader.info() != job.info || reader.offset() != job.writer.offset() {
-                        let what = "what was read back is not what was written";
+                        let what = "the data read back differs from the data written";
                         return Err(StorageError::damaged(reader.name(), 0, what));
                     }
                     job.stage = Stage::Publish;

@@ -96,7 +96,7 @@ impl Batch {
 
     /// Takes the records of `other`, which follow.
     pub(crate) fn merge(&mut self, other: &Self) {
-        assert!(other.first > self.last, "batch {} merged behind {}", other.first, self.last);
+        assert!(other.first > self.last, "batch {} merged after {}", other.first, self.last);
         let end = self.end + other.records_len();
         reserve(&mut self.block, end);
         self.block.bytes_mut()[self.end..end].copy_from_slice(&other.block.bytes()[FRAME_HEADER_LEN..other.end]);
@@ -160,7 +160,7 @@ impl Batch {
     ///
     /// `before` is where the frame will be written, and the state of the chain there.
     pub(crate) fn seal(mut self, log_id: u64, before: Position, unsynced: bool) -> (BlockBuf, Position) {
-        assert!(self.first > before.zxid, "batch {} appended behind {}", self.first, before.zxid);
+        assert!(self.first > before.zxid, "batch {} appended after {}", self.first, before.zxid);
         self.prepare(before.chain);
         let Prepared { chain, end, sectors, .. } = self.prepared;
         assert_eq!(end, self.end, "the chain ends where the records do");
@@ -261,7 +261,7 @@ impl BatchBuilder {
     /// # Panics
     /// As [`Self::push`].
     pub fn push_with(&mut self, zxid: Zxid, write: impl FnOnce(&mut RecordWriter<'_>)) {
-        assert!(zxid > self.last, "record {zxid} pushed behind {}", self.last);
+        assert!(zxid > self.last, "record {zxid} pushed after {}", self.last);
         let start = self.end;
         reserve(&mut self.block, start + RECORD_HEADER_LEN);
         let header = &mut self.block.bytes_mut()[start..start + RECORD_HEADER_LEN];
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "pushed behind")]
+    #[should_panic(expected = "pushed after")]
     fn zxids_rise() {
         batch(&[(2, 1), (2, 1)]);
     }

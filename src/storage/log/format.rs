@@ -290,10 +290,10 @@ impl SegmentHeader {
             return Err((CRC as u64, "the segment header does not match its CRC"));
         }
         if get_u32(block, VERSION) != FORMAT_VERSION || get_u32(block, BLOCK) as usize != BLOCK_LEN {
-            return Err((VERSION as u64, "a format version that this release does not know"));
+            return Err((VERSION as u64, "unsupported format version"));
         }
         if let Some(stray) = block[LEN..BLOCK_LEN].iter().position(|&byte| byte != 0) {
-            return Err(((LEN + stray) as u64, "bytes behind the segment header that are not zero"));
+            return Err(((LEN + stray) as u64, "non-zero bytes after the segment header"));
         }
         Ok(Self {
             log_id: get_u64(block, LOG_ID),

@@ -92,7 +92,7 @@ impl Marker {
                 continue;
             }
             let Some(marker) = Self::decode(bytes, slot) else {
-                let what = "a marker that does not match its CRC or its slot";
+                let what = "marker does not match its CRC or its slot";
                 markers.damaged = Some(StorageError::damaged(MARKER_NAME, at as u64, what));
                 continue;
             };

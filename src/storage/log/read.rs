@@ -193,7 +193,7 @@ impl LogIndex {
         let mut frames = Vec::new();
         while at.offset < through.offset {
             let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) else {
-                return Err(StorageError::damaged(name, at.offset, "no sound frame, where one stood before"));
+                return Err(StorageError::damaged(name, at.offset, "a frame that was valid earlier is now invalid"));
             };
             let start = at.offset as usize + FRAME_HEADER_LEN;
             frames.push(Bytes::copy_from_slice(&bytes[start..start + frame.header.records_len as usize]));
@@ -305,20 +305,20 @@ fn header_belongs(
     let foreign =
         |offset: usize, what: String| Err(StorageError::Foreign { file: name.to_owned(), offset: offset as u64, what });
     if header.sequence != sequence {
-        return foreign(field::SEQUENCE, format!("its header is that of segment {}", segment_name(header.sequence)));
+        return foreign(field::SEQUENCE, format!("its header belongs to segment {}", segment_name(header.sequence)));
     }
     if let Some(above) = above
         && above.header.log_id != header.log_id
     {
         let (found, expected) = (header.log_id, above.header.log_id);
-        return foreign(field::LOG_ID, format!("it is of log {found:016x}, the newest segment of {expected:016x}"));
+        return foreign(field::LOG_ID, format!("its log id is {found:016x}, the newest segment's is {expected:016x}"));
     }
     let lengths_fit = header.segment_len <= SEGMENT_LEN_MAX
         && header.segment_len.is_multiple_of(BLOCK_LEN as u64)
         && header.previous.sequence < sequence
         && header.previous.offset <= SEGMENT_LEN_MAX;
     if !lengths_fit {
-        return foreign(field::SEGMENT_LEN, "its header says impossible things".to_owned());
+        return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
     // Whether the newest one may be short depends on what the snapshots hold: see `Replay::finish`.
@@ -349,7 +349,7 @@ fn missing_below(header: &SegmentHeader) -> StorageError {
     StorageError::Missing {
         file: segment_name(header.previous.sequence),
         offset: header.previous.offset,
-        what: format!("{} continues it from {} on", segment_name(header.sequence), header.previous.zxid),
+        what: format!("{} continues it after {}", segment_name(header.sequence), header.previous.zxid),
     }
 }
 
@@ -552,7 +552,7 @@ impl Replay<'_> {
                 _ if link.is_none() => is_end = true,
                 FrameCheck::Bad { offset, what } => return Err(StorageError::damaged(name, offset, what)),
                 FrameCheck::Blank | FrameCheck::Torn { .. } => {
-                    let what = format!("a frame did not arrive, but the log goes on in {}", self.following_name());
+                    let what = format!("frame is missing or torn, but the log continues in {}", self.following_name());
                     return Err(StorageError::damaged(name, at.offset, what));
                 }
             }
@@ -563,7 +563,7 @@ impl Replay<'_> {
             && frame.zxid_first != header.zxid_first
         {
             let offset = super::format::segment_field::ZXID_FIRST as u64;
-            return Err(StorageError::damaged(name, offset, "its first record is not the one that its header names"));
+            return Err(StorageError::damaged(name, offset, "the first record does not match the segment header"));
         }
         if self.is_through(at) {
             self.at = at;
@@ -581,7 +581,7 @@ impl Replay<'_> {
         };
         if is_first && frames.is_empty() {
             if tail.is_none() {
-                return Err(StorageError::damaged(name, at.offset, "a segment without a frame"));
+                return Err(StorageError::damaged(name, at.offset, "segment contains no frame"));
             }
             // The header is written together with the first frame, but each of their sectors arrives by itself. So this
             // segment was never in use; the log ends where its header says.
@@ -641,7 +641,7 @@ impl Replay<'_> {
     /// # Panics
     /// If there are segments that were not read.
     pub fn finish(self, disk: &mut dyn Disk) -> Result<LogTail, StorageError> {
-        assert!(self.remaining() == 0, "the log's end was asked for before its last segment was read");
+        assert!(self.remaining() == 0, "replay finished before the last segment was read");
         let index = self.index;
         let is_behind = self.is_behind_snapshot();
         if let Some(short) = index.segments.last().filter(|last| last.is_short() && !is_behind) {
@@ -698,12 +698,12 @@ impl Replay<'_> {
             // A copy that was made file by file may have later ones.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
-                let what = format!("{name} was prepared behind it");
+                let what = format!("the later segment {name} exists");
                 return Err(StorageError::Missing { file: segment_name(expected), offset: 0, what });
             }
             if is_unexpected && sequence > self.at.sequence + 1 {
                 // The core prepares the next segment only when the one before it is durably in use.
-                let what = format!("no sound frame, but {name} was prepared behind it");
+                let what = format!("no valid frame, but the later segment {name} exists");
                 return Err(StorageError::damaged(segment_name(expected - 1), 0, what));
             }
             if is_zero_from(disk, &name, 0, len.min(SEGMENT_LEN_MAX))? {
@@ -741,7 +741,7 @@ impl Replay<'_> {
                 // The marker that could tell rot from a torn tail is itself gone.
                 return Err(damaged.clone());
             }
-            tail.notes.push(format!("{damaged}; the log ends cleanly, so it is not needed and will be written anew"));
+            tail.notes.push(format!("{damaged}; the log ends cleanly, so the marker is ignored and will be rewritten"));
         }
         let Some(marker) = self.index.markers.newest else { return Ok(()) };
         let through = marker.through;
@@ -754,7 +754,7 @@ impl Replay<'_> {
                 tail.stale.push(MARKER_NAME.to_owned());
                 return Ok(());
             }
-            return foreign(format!("it is of log {:016x}, the segments of {log_id:016x}", marker.log_id));
+            return foreign(format!("its log id is {:016x}, but the segments have {log_id:016x}", marker.log_id));
         }
         if self.is_behind_snapshot() && through.zxid <= self.from {
             return Ok(());
@@ -774,7 +774,7 @@ impl Replay<'_> {
             return Err(StorageError::damaged(file, end.offset, format!("the log ends here; {known}")));
         }
         if through.sequence == end.sequence && through.offset == end.offset && through != end {
-            return foreign(format!("it says {through:?}, the log ends at {end:?}"));
+            return foreign(format!("it points to {through:?}, but the log ends at {end:?}"));
         }
         Ok(())
     }

@@ -118,20 +118,20 @@ pub(super) fn check_frame_within(
     let bad = |offset: usize, what: String| FrameCheck::Bad { offset: offset as u64, what };
     let rest = at.checked_sub(base).and_then(|start| piece.get(start..)).unwrap_or_default();
     let Some(sector) = rest.get(..SECTOR_LEN) else {
-        return bad(at, "the file ends where a frame may stand".to_owned());
+        return bad(at, "the file ends within a frame header".to_owned());
     };
     if is_zero(sector) {
         return FrameCheck::Blank;
     }
     let Some(header) = FrameHeader::decode(sector) else {
-        return bad(at, "a frame header that does not match its CRC".to_owned());
+        return bad(at, "frame header does not match its CRC".to_owned());
     };
     if let Err((field, what)) = header_fits(&header, at, log_id, before) {
         return bad(at + field, what);
     }
     let layout = FrameLayout::of(header.records_len as usize);
     let Some(frame) = rest.get(..layout.len) else {
-        return bad(at, format!("a frame of {} bytes, longer than the rest of the file", layout.len));
+        return bad(at, format!("frame of {} bytes extends past the end of the file", layout.len));
     };
     match check_sectors(frame, layout) {
         Ok(None) => {}
@@ -142,7 +142,7 @@ pub(super) fn check_frame_within(
                 unsynced: header.flags & FLAG_UNSYNCED != 0,
             };
         }
-        Err(offset) => return bad(at + offset, "a sector that does not match its CRC".to_owned()),
+        Err(offset) => return bad(at + offset, "sector does not match its CRC".to_owned()),
     }
     let records = &frame[FRAME_HEADER_LEN..FRAME_HEADER_LEN + header.records_len as usize];
     if let Err((offset, what)) = check_records(&header, records) {
@@ -161,24 +161,24 @@ pub(super) fn check_frame_within(
 fn header_fits(header: &FrameHeader, at: usize, log_id: u64, before: Position) -> Result<(), (usize, String)> {
     use frame_field::*;
     if header.log_id != log_id {
-        return Err((LOG_ID, format!("a frame of another log ({:016x}, this one is {log_id:016x})", header.log_id)));
+        return Err((LOG_ID, format!("frame belongs to another log ({:016x}, expected {log_id:016x})", header.log_id)));
     }
     if header.sequence != before.sequence {
         let (found, expected) = (header.sequence, before.sequence);
-        return Err((SEQUENCE, format!("a frame of segment {found:x}, this one is {expected:x}")));
+        return Err((SEQUENCE, format!("frame belongs to segment {found:x}, expected {expected:x}")));
     }
     if header.block as usize != at / BLOCK_LEN || !at.is_multiple_of(BLOCK_LEN) {
-        return Err((BLOCK, format!("a frame of block {}, this is block {}", header.block, at / BLOCK_LEN)));
+        return Err((BLOCK, format!("frame belongs at block {}, found at block {}", header.block, at / BLOCK_LEN)));
     }
     if header.chain_before != before.chain || header.zxid_before != before.zxid {
         let (found, expected) = (header.zxid_before, before.zxid);
-        return Err((CHAIN_BEFORE, format!("a frame that follows {found}, the log before it ends with {expected}")));
+        return Err((CHAIN_BEFORE, format!("broken chain: frame follows {found}, the previous record is {expected}")));
     }
     if !matches!(header.kind, KIND_RECORDS | KIND_BASE) {
-        return Err((KIND, format!("a frame of kind {}, which this release does not know", header.kind)));
+        return Err((KIND, format!("unsupported frame kind {}", header.kind)));
     }
     if header.len() != FrameLayout::of(header.records_len as usize).len {
-        return Err((BLOCKS, "a frame whose lengths contradict each other".to_owned()));
+        return Err((BLOCKS, "frame header has inconsistent lengths".to_owned()));
     }
     Ok(())
 }
@@ -219,15 +219,15 @@ fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, Strin
             let len = RECORD_HEADER_LEN.checked_add(get_u32(rest.get(..4)?, 0) as usize)?;
             rest.get(..len)
         }) else {
-            return Err((at, "a record that is longer than its frame".to_owned()));
+            return Err((at, "record is longer than its frame".to_owned()));
         };
         chain = record_crc(chain, record);
         if chain != get_u32(record, record_field::CRC) {
-            return Err((at, "a record that does not continue the chain".to_owned()));
+            return Err((at, "record does not continue the CRC chain".to_owned()));
         }
         let next = Zxid(get_u64(record, record_field::ZXID) as i64);
         if next <= zxid || (records == 0 && next != header.zxid_first) {
-            return Err((at, format!("a record {next} behind {zxid}")));
+            return Err((at, format!("unexpected record {next} after {zxid}")));
         }
         zxid = next;
         records += 1;
@@ -236,7 +236,7 @@ fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, Strin
     let is_base = header.kind == KIND_BASE && header.zxid_first == header.zxid_before;
     if (records == 0) != is_base || records != header.records || chain != header.chain_after || zxid != header.zxid_last
     {
-        return Err((0, "records that are not those of the frame header".to_owned()));
+        return Err((0, "records do not match the frame header".to_owned()));
     }
     Ok(())
 }
@@ -268,7 +268,7 @@ pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> R
         None => at,
     };
     let (end, offset, unsynced) = match check_frame(segment, at, log_id, before) {
-        FrameCheck::Good(_) => return Err((at as u64, "a sound frame, not a tail".to_owned())),
+        FrameCheck::Good(_) => return Err((at as u64, "expected the end of the log, found a valid frame".to_owned())),
         FrameCheck::Bad { offset, what } => return Err((offset, what)),
         FrameCheck::Blank if used == at => return Ok(Tail::Clean),
         FrameCheck::Blank => (usize::MAX, at as u64, false),
@@ -277,12 +277,12 @@ pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> R
     let frames = frames_behind(segment, at, log_id, before.sequence);
     match frames {
         Behind::Synced(behind) => {
-            return Err((offset, format!("a frame that is not sound, with a good one behind it at offset {behind}")));
+            return Err((offset, format!("corrupted frame, followed by a valid frame at offset {behind}")));
         }
         Behind::Unsynced => {}
         Behind::Nothing if used <= end || unsynced => {}
         Behind::Nothing => {
-            return Err((offset, format!("a frame that is not sound, with bytes behind it up to offset {used}")));
+            return Err((offset, format!("corrupted frame, followed by data up to offset {used}")));
         }
     }
     Ok(Tail::Torn { offset, len: (used as u64).saturating_sub(at as u64) })
@@ -294,11 +294,11 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     if is_zero(segment) {
         return Ok(Tail::Clean);
     }
-    let no_header = "bytes in a segment that has no header";
+    let no_header = "segment contains data but no header";
     let Some(first) = segment.get(..SEGMENT_HEADER_LEN) else { return Err((0, no_header.to_owned())) };
     if !is_zero(first) {
         // The header is one sector: it arrives whole or not at all, and nothing else is written to its block.
-        return Err((0, "a segment header that is neither whole nor zero".to_owned()));
+        return Err((0, "corrupted segment header".to_owned()));
     }
     let start = Position { sequence, ..before };
     let at = SEGMENT_HEADER_LEN;
@@ -307,10 +307,10 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
             // The header's sector alone is missing. Nothing may stand behind this first frame.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
-                return Err((0, format!("no segment header, but a good frame at offset {behind}")));
+                return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
             }
             if !is_zero(rest) && frame.header.flags & FLAG_UNSYNCED == 0 {
-                return Err((0, format!("no segment header, but bytes behind offset {}", frame.after.offset)));
+                return Err((0, format!("no segment header, but data after offset {}", frame.after.offset)));
             }
             Ok(Tail::Torn { offset: 0, len: frame.after.offset })
         }

@@ -36,7 +36,7 @@ impl Applied {
             };
             let txn = TxnRecord::decode(record.payload).map_err(|error| unusable(error.to_string()))?;
             if txn.header.zxid != record.zxid {
-                return Err(unusable(format!("its header says {}", txn.header.zxid)));
+                return Err(unusable(format!("its header has zxid {}", txn.header.zxid)));
             }
             self.transaction(&txn);
             if let Some(change) = KeyChange::of_record(record.payload) {

@@ -296,11 +296,11 @@ impl SnapshotJudge {
         use field::*;
         let Some(start) = start.get(..PAYLOAD) else { return Err("the file ends before its footer") };
         if &start[MAGIC..CRC] != MAGIC_WORD {
-            return Err("no frame of a snapshot here");
+            return Err("not a snapshot frame");
         }
         let len = get_u32(start, BLOCKS) as usize * BLOCK_LEN;
         if len == 0 || len > FRAME_LEN_MAX {
-            return Err("a frame of impossible length");
+            return Err("invalid frame length");
         }
         Ok(len)
     }
@@ -310,7 +310,7 @@ impl SnapshotJudge {
         use field::*;
         let at = |field: usize| self.offset + field as u64;
         if self.ended {
-            return Err((self.offset, "bytes behind the footer"));
+            return Err((self.offset, "unexpected data after the footer"));
         }
         let len = self.frame_len(frame).map_err(|what| (self.offset, what))?;
         if frame.len() != len {
@@ -318,32 +318,32 @@ impl SnapshotJudge {
         }
         let crc = get_u32(frame, CRC);
         if crc != crc32fast::hash(&frame[LOG_ID..]) {
-            return Err((self.offset, "a frame that does not match its CRC"));
+            return Err((self.offset, "frame does not match its CRC"));
         }
         if get_u64(frame, ZXID) as i64 != self.zxid.0 {
-            return Err((at(ZXID), "a frame of another snapshot"));
+            return Err((at(ZXID), "frame belongs to another snapshot"));
         }
         if self.log_id.is_some_and(|log_id| log_id != get_u64(frame, LOG_ID)) {
-            return Err((at(LOG_ID), "a frame of another log's snapshot"));
+            return Err((at(LOG_ID), "frame belongs to a snapshot of another log"));
         }
         if get_u64(frame, OFFSET) != self.offset || get_u32(frame, NUMBER) != self.number {
-            return Err((at(OFFSET), "a frame from another place"));
+            return Err((at(OFFSET), "frame belongs at another offset"));
         }
         if get_u32(frame, CHAIN) != self.chain.clone().finalize() {
-            return Err((at(CHAIN), "a frame that does not continue those before it"));
+            return Err((at(CHAIN), "frame does not continue the CRC chain"));
         }
         let payload_len = get_u32(frame, PAYLOAD_LEN) as usize;
         let Some(padding) = PAYLOAD.checked_add(payload_len).and_then(|end| frame.get(end..)) else {
-            return Err((at(PAYLOAD_LEN), "a payload longer than its frame"));
+            return Err((at(PAYLOAD_LEN), "payload is longer than its frame"));
         };
         if padding.len() >= BLOCK_LEN || !is_zero(padding) {
-            return Err((at(PAYLOAD_LEN), "a payload shorter than its frame"));
+            return Err((at(PAYLOAD_LEN), "invalid padding after the payload"));
         }
         let kind = match (get_u32(frame, KIND), self.number) {
             (1, 0) => FrameKind::Header,
             (2, 1..) => FrameKind::Records,
             (3, 1..) => FrameKind::Footer,
-            _ => return Err((at(KIND), "a frame of unknown kind, or out of order")),
+            _ => return Err((at(KIND), "frame kind is unknown or out of order")),
         };
         let records = get_u32(frame, RECORDS);
         if kind != FrameKind::Records {
@@ -361,10 +361,10 @@ impl SnapshotJudge {
 
     fn judge_info(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), &'static str> {
         if payload.len() != INFO_LEN {
-            return Err("a header or footer of the wrong length");
+            return Err("header or footer has the wrong length");
         }
         if get_u32(payload, 0) != FORMAT_VERSION {
-            return Err("a format version that this release does not know");
+            return Err("unsupported format version");
         }
         let info = SnapshotInfo {
             zxid: self.zxid,
@@ -377,7 +377,7 @@ impl SnapshotJudge {
         if kind == FrameKind::Header {
             self.info = info;
         } else if info != self.info || get_u64(payload, 40) != self.records {
-            return Err("a footer that does not agree with what stands before it");
+            return Err("footer does not match the header or the record count");
         }
         Ok(())
     }

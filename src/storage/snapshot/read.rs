@@ -126,7 +126,7 @@ impl SnapshotReader {
         }
         let mut byte = [0];
         if self.used < self.ahead.len() || read_full(disk, self.file, self.judge.offset(), &mut byte)? != 0 {
-            return Err(StorageError::damaged(&self.name, self.judge.offset(), "bytes behind the footer"));
+            return Err(StorageError::damaged(&self.name, self.judge.offset(), "unexpected data after the footer"));
         }
         Ok(None)
     }
