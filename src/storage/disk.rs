@@ -1,15 +1,16 @@
-//! The only seam between storage and the world: one data folder, seen as a flat set of files made of 4 KiB blocks. (On the
-//! machine it may be two, the log's and the snapshots': [`is_beside_snapshots`] says which file stands where.)
+//! The only I/O interface of storage: a data directory, seen as a flat set of files made of 4 KiB blocks. It may map to
+//! two real directories, one for the log and one for snapshots (see [`is_beside_snapshots`]).
 //!
-//! `rt` implements it with io_uring and O_DIRECT, the tests with a simulated disk that loses, tears and rots what was not
-//! synced. Most calls that change names or read are rare and wait for their end; writes, and what takes long, are
-//! handed over with [`Disk::submit`] or [`Disk::submit_names`] and come back through [`Disk::wait`], so that the log, a snapshot
-//! and the preparation of the next segment can be on their way at the same time.
+//! `rt` implements it with io_uring and O_DIRECT. Tests use a simulated disk that loses, tears and corrupts data. Most
+//! reads and directory operations are rare and block. Writes and slow operations are started with [`Disk::submit`] or
+//! [`Disk::submit_names`] and complete through [`Disk::wait`]. So appends, snapshots and segment preparation can
+//! overlap.
 //!
-//! What an implementation promises: a [`Completion`] of a write with `durable: true`, or of a sync, says that the bytes
-//! survive a power cut; before that, any subset of the 512-byte sectors of an unsynced write may be on the medium after
-//! one. `rename` and `remove` survive only after [`Disk::sync_directory`]. Nothing is promised about order between
-//! writes that are under way together.
+//! An implementation guarantees only the following:
+//! - Data survives a power failure after the [`Completion`] of a sync, or of a write with `durable: true`.
+//! - Of an unsynced write, any subset of its 512-byte sectors may survive.
+//! - `rename` and `remove` are durable only after [`Disk::sync_directory`].
+//! - Concurrent writes may take effect in any order.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,52 +20,52 @@ use thiserror::Error;
 /// Every offset, length and buffer of a write is a multiple of this, and buffers are aligned to it (O_DIRECT).
 pub const BLOCK_LEN: usize = 4096;
 
-/// An open file, as its disk numbers it. Numbers are not used again after `close`.
+/// A handle to an open file. Handles are not reused after `close`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FileId(pub u32);
 
-/// What the world did to an operation.
+/// The failure of a disk operation.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum DiskError {
-    /// No room (ENOSPC, EDQUOT). The only failure of a write after which storage may go on.
+    /// Out of space (ENOSPC, EDQUOT). This is the only write failure after which storage may continue.
     #[error("{file}: no space left on the device")]
     Full {
-        /// File name within the data folder.
+        /// File name within the data directory.
         file: String,
     },
-    /// The file is not there.
+    /// The file does not exist.
     #[error("{file}: no such file")]
     NotFound {
-        /// File name within the data folder.
+        /// File name within the data directory.
         file: String,
     },
-    /// Any other failure. After a failed write or sync nothing that was under way may be believed.
+    /// Any other failure. After a failed write or sync, the state of all data in flight is unknown.
     #[error("{operation} of {file} at offset {offset} failed: {message}")]
     Failed {
         /// "write", "sync", "read", "rename" ...
         operation: &'static str,
-        /// File name within the data folder.
+        /// File name within the data directory.
         file: String,
         /// Byte offset, 0 where it has no meaning.
         offset: u64,
-        /// The system's words.
+        /// The operating system's error message.
         message: String,
     },
 }
 
-/// A file of the data folder.
+/// A file of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileEntry {
-    /// Name within the folder, no path.
+    /// Name within the directory, no path.
     pub name: String,
     /// Length in bytes.
     pub len: u64,
 }
 
-/// What to do in the background.
+/// An asynchronous file operation.
 #[derive(Debug)]
 pub enum Operation {
-    /// Write `block` at `offset`. `durable`: complete only when it would survive a power cut.
+    /// Write `block` at `offset`. `durable`: complete only when it would survive a power failure.
     Write {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
@@ -75,28 +76,28 @@ pub enum Operation {
     },
     /// Make everything written to the file so far durable.
     Sync,
-    /// Give these blocks of a file that nobody reads any more back to the file system; they are its last. Done or not, as that can.
+    /// Deallocate the last blocks of a file that is no longer read. Best effort: the file system may not support it.
     Free {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
-        /// So many bytes, to the end of the file or of what is left of it.
+        /// Bytes to free, up to the end of the file's remaining data.
         len: u64,
     },
-    /// Fill `block` from `offset`; what lies behind the end of the file reads as zeros.
+    /// Fill `block` from `offset`. Bytes past the end of the file read as zeros.
     Read {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
-        /// Where to; its whole length is read. Comes back with the completion.
+        /// The destination, filled completely. Returned with the completion.
         block: BlockBuf,
     },
 }
 
-/// What to do with the names of the folder in the background: what is long can take a file system tens of milliseconds to give up.
+/// An asynchronous directory operation. Removing a large file can take tens of milliseconds.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NameOperation {
     /// As [`Disk::remove`].
     Remove(String),
-    /// As [`Disk::sync_directory`], for the changes of names that are complete when it is handed over.
+    /// As [`Disk::sync_directory`], for the directory changes that completed before submission.
     Sync,
 }
 
@@ -105,74 +106,74 @@ pub enum NameOperation {
 pub struct Completion {
     /// As given to [`Disk::submit`] or [`Disk::submit_names`].
     pub token: u64,
-    /// The buffer of a write, for use again, or of a read.
+    /// The buffer of a read, or of a write for reuse.
     pub block: Option<BlockBuf>,
-    /// How it ended. A short write is an error.
+    /// The outcome. A short write is an error.
     pub result: Result<(), DiskError>,
     /// How long it took.
     pub took: Took,
 }
 
-/// How long the parts of a write took, as far as the disk tells them apart: for the operator, nothing depends on it.
+/// Durations of the phases of a write, as far as the disk can separate them. For monitoring only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Took {
-    /// From the hand-over to written; `None` if that is not known apart from the sync.
+    /// From submission until written. `None` if it cannot be separated from the sync.
     pub write: Option<Duration>,
-    /// From written to durable, or from the hand-over where the two are one; `None` if nothing was synced.
+    /// From written until durable, or from submission if write and sync are combined. `None` if nothing was synced.
     pub sync: Option<Duration>,
 }
 
-/// Whether a file belongs beside the snapshots (`dataDir`): snapshots, where they come from, and what the server promised. All others are the log's
-/// (`dataLogDir`), and stand in the same folder unless the operator named two.
+/// Whether a file belongs in `dataDir`: snapshots, the record of their origin, and epoch files. All other files belong
+/// in `dataLogDir`, which defaults to the same directory.
 pub fn is_beside_snapshots(name: &str) -> bool {
     name.starts_with("snapshot.") || name.starts_with(super::apache::origin::NAME) || super::epochs::is_epoch_file(name)
 }
 
-/// One data folder. Owned by one thread; see the module's page for what is promised.
+/// One data directory, owned by one thread. See the module documentation for the guarantees.
 pub trait Disk: Send {
-    /// All regular files of the folder, in no particular order.
+    /// All regular files of the directory, in no particular order.
     fn list(&mut self) -> Result<Vec<FileEntry>, DiskError>;
-    /// Makes a new file of `len` bytes with its blocks reserved (fallocate), reading as zeros. Fails if it exists;
-    /// leaves nothing behind if there is no room.
+    /// Creates a file of `len` preallocated bytes (fallocate) that read as zeros. Fails if the file exists. Leaves no
+    /// file if the disk is full.
     fn create(&mut self, name: &str, len: u64) -> Result<FileId, DiskError>;
     /// Opens an existing file for reading and writing.
     fn open(&mut self, name: &str) -> Result<FileId, DiskError>;
-    /// Bytes that are free for the log's files, about: others may write there, too. A disk that does not know says that there is no limit.
+    /// Free bytes for log files. This is an estimate, because other processes may write too. `u64::MAX` if unknown.
     fn free_bytes(&mut self) -> u64 {
         u64::MAX
     }
     /// Length in bytes.
     fn len(&mut self, file: FileId) -> Result<u64, DiskError>;
-    /// Cuts the file to `len` bytes, durably.
+    /// Durably truncates the file to `len` bytes.
     fn truncate(&mut self, file: FileId, len: u64) -> Result<(), DiskError>;
-    /// Closes; nothing may be under way on it.
+    /// Closes the file. No I/O may be in flight on it.
     fn close(&mut self, file: FileId);
-    /// Reads into `buffer` from `offset` (any alignment) until it is full or the file ends; the bytes read.
+    /// Reads from `offset` (any alignment) until `buffer` is full or the file ends. Returns the number of bytes read.
     fn read(&mut self, file: FileId, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
-    /// Renames within the folder, replacing what was there.
+    /// Renames a file within the directory, replacing any existing target.
     fn rename(&mut self, source: &str, target: &str) -> Result<(), DiskError>;
     /// Removes; open files stay usable until closed.
     fn remove(&mut self, name: &str) -> Result<(), DiskError>;
-    /// Makes names durable.
+    /// Makes file creations, renames and removals durable.
     fn sync_directory(&mut self) -> Result<(), DiskError>;
-    /// Hands an operation over; it ends with a [`Completion`] from [`Disk::wait`]. At most [`UNDER_WAY_MAX`] at once.
+    /// Starts an operation. [`Disk::wait`] returns its [`Completion`]. At most [`UNDER_WAY_MAX`] may be in flight.
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError>;
-    /// The same with an operation on names; both are counted together.
+    /// Like `submit`, for a directory operation. Both count toward the same limit.
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError>;
-    /// Collects finished operations into `done`. With `block`, returns only when there is one, or the disk's doorbell was
-    /// rung (the shell's way to say that there is new work), or nothing is under way and there is no doorbell.
+    /// Collects completed operations into `done`. With `block`, waits for a completion or for the disk's doorbell,
+    /// which signals new work. Does not wait if nothing is in flight and there is no doorbell.
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError>;
-    /// Sleeps for a short time, unless an operation has finished or the doorbell is rung, which is left for [`Disk::wait`] to find: for
-    /// work that should not have the device, or the core, to itself. A disk without a clock does not.
+    /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. A completion or
+    /// the doorbell ends the sleep and stays pending for [`Disk::wait`]. A disk without a clock does not sleep.
     fn pause(&mut self, limit: Duration) {
         let _ = limit;
     }
 }
 
-/// Most operations that may be under way at once; more is a mistake of the caller.
+/// Maximum number of operations in flight. Exceeding it is a bug in the caller.
 pub const UNDER_WAY_MAX: usize = 32;
 
-/// A zeroed heap buffer, aligned to [`BLOCK_LEN`], whose length is a multiple of it: what O_DIRECT asks for.
+/// A zeroed heap buffer whose address and length are multiples of [`BLOCK_LEN`], as O_DIRECT requires.
 ///
 /// Zeroed, so that no old heap content ever reaches the disk.
 pub struct BlockBuf {
@@ -196,12 +197,12 @@ impl BlockBuf {
         Self { blocks: vec![Block([0; BLOCK_LEN]); len / BLOCK_LEN] }
     }
 
-    /// Its bytes.
+    /// The contents.
     pub fn bytes(&self) -> &[u8] {
         bytemuck::cast_slice(&self.blocks)
     }
 
-    /// Its bytes, to fill.
+    /// The contents, for writing.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
         bytemuck::cast_slice_mut(&mut self.blocks)
     }
@@ -216,7 +217,7 @@ impl BlockBuf {
         self.blocks.is_empty()
     }
 
-    /// Sets the length, keeping what is there; new blocks are zeroed.
+    /// Sets the length and keeps the contents. New blocks are zeroed.
     ///
     /// # Panics
     /// If `len` is not a multiple of [`BLOCK_LEN`].
@@ -225,7 +226,7 @@ impl BlockBuf {
         self.blocks.resize(len / BLOCK_LEN, Block([0; BLOCK_LEN]));
     }
 
-    /// Room for this many bytes without a new allocation.
+    /// Number of bytes the buffer can hold without reallocating.
     pub fn capacity(&self) -> usize {
         self.blocks.capacity() * BLOCK_LEN
     }

@@ -1,7 +1,7 @@
-//! What the files hold, as values: for `zoo-server log dump|verify` and `snapshot dump|verify`. Nothing is printed here.
+//! Decodes files into items for `zoo-server log dump|verify` and `snapshot dump|verify`. This module prints nothing.
 //!
-//! A dump goes on where recovery stops: it reports damage as one more item and looks at what lies behind, so that an
-//! operator sees how much is there. It changes nothing.
+//! Unlike recovery, a dump reports corruption as an item and continues, so that an operator sees how much data remains.
+//! It never modifies files.
 
 use super::disk::{BLOCK_LEN, Disk};
 use super::error::StorageError;
@@ -16,65 +16,65 @@ use super::snapshot::format::{field, snapshot_zxid};
 use super::snapshot::{SnapshotInfo, SnapshotReader};
 use crate::ids::Zxid;
 
-/// An item of a segment, in the order in which they stand.
+/// An item of a segment. Items are reported in file order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogItem<'a> {
     /// The segment's header.
     Header(SegmentHeader),
-    /// A sound frame begins: one group commit.
+    /// A valid frame begins: one group commit.
     Frame {
         /// Byte offset.
         offset: u64,
-        /// What its header says.
+        /// The frame header.
         header: FrameHeader,
     },
-    /// A sound record of the frame.
+    /// A valid record of the frame.
     Record(Record<'a>),
-    /// Zeros to the end of the file: prepared ahead.
+    /// Preallocated zeros up to the end of the file.
     Unused {
-        /// Where they begin.
+        /// The start offset.
         offset: u64,
     },
-    /// Looks like a write that a power cut interrupted. In the last segment recovery cuts it.
+    /// Looks like a write torn by a power failure. In the last segment, recovery discards it.
     Torn {
-        /// Where it begins.
+        /// The start offset.
         offset: u64,
         /// Bytes up to the last that is not zero.
         len: u64,
     },
-    /// Not what was written.
+    /// Corrupted data.
     Damaged {
-        /// Where.
+        /// Byte offset.
         offset: u64,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
 }
 
-/// Sequences of the segments in the folder, rising.
+/// Sequence numbers of the segments in the directory, ascending.
 ///
 /// # Errors
-/// As the disk's.
+/// If a disk operation fails.
 pub fn segments(disk: &mut dyn Disk) -> Result<Vec<u64>, StorageError> {
     let mut sequences: Vec<u64> = disk.list()?.iter().filter_map(|entry| segment_sequence(&entry.name)).collect();
     sequences.sort_unstable();
     Ok(sequences)
 }
 
-/// Zxids of the snapshots in the folder, rising.
+/// Zxids of the snapshots in the directory, ascending.
 ///
 /// # Errors
-/// As the disk's.
+/// If a disk operation fails.
 pub fn snapshots(disk: &mut dyn Disk) -> Result<Vec<Zxid>, StorageError> {
     let mut zxids: Vec<Zxid> = disk.list()?.iter().filter_map(|entry| snapshot_zxid(&entry.name)).collect();
     zxids.sort_unstable();
     Ok(zxids)
 }
 
-/// What the marker file says; nothing if there is none.
+/// The contents of the marker file, or `None` if it does not exist.
 ///
 /// # Errors
-/// As the disk's.
+/// If a disk operation fails.
 pub fn marker(disk: &mut dyn Disk) -> Result<Option<Markers>, StorageError> {
     if !disk.list()?.iter().any(|entry| entry.name == MARKER_NAME) {
         return Ok(None);
@@ -82,10 +82,11 @@ pub fn marker(disk: &mut dyn Disk) -> Result<Option<Markers>, StorageError> {
     Ok(Some(Marker::read(&read_range(disk, MARKER_NAME, 0, MARKER_LEN)?)))
 }
 
-/// Shows the items of one segment; whether all of it is sound (a torn end counts as sound: it may be one).
+/// Passes each item of a segment to `show`. Returns whether the segment is valid. A tail that looks torn counts as
+/// valid.
 ///
 /// # Errors
-/// As the disk's.
+/// If a disk operation fails.
 pub fn log_segment(
     disk: &mut dyn Disk,
     sequence: u64,
@@ -95,7 +96,7 @@ pub fn log_segment(
     Ok(scan_segment(&bytes, sequence, show))
 }
 
-/// As [`log_segment`], over the bytes of a file. Never panics, whatever they are.
+/// Like [`log_segment`], for a file in memory. Never panics on any input.
 pub fn scan_segment(bytes: &[u8], sequence: u64, show: &mut dyn FnMut(LogItem<'_>)) -> bool {
     if is_zero(bytes) {
         show(LogItem::Unused { offset: 0 });
@@ -147,7 +148,7 @@ pub fn scan_segment(bytes: &[u8], sequence: u64, show: &mut dyn FnMut(LogItem<'_
     sound
 }
 
-/// The place of the next block behind `offset` that holds a frame header of this segment, and its log.
+/// Finds the next frame header of this segment after `offset`. Returns its log id and position.
 fn next_frame(bytes: &[u8], offset: usize, sequence: u64, log_id: Option<u64>) -> Option<(u64, Position)> {
     bytes.chunks_exact(BLOCK_LEN).enumerate().skip(offset / BLOCK_LEN + 1).find_map(|(index, block)| {
         let header = FrameHeader::decode(block)?;
@@ -160,43 +161,43 @@ fn next_frame(bytes: &[u8], offset: usize, sequence: u64, log_id: Option<u64>) -
     })
 }
 
-/// An item of a snapshot, in the order in which they stand.
+/// An item of a snapshot. Items are reported in file order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotItem<'a> {
     /// Its header.
     Header {
-        /// What it says.
+        /// The header's contents.
         info: SnapshotInfo,
-        /// Of which log.
+        /// The id of the log that the snapshot belongs to.
         log_id: u64,
     },
-    /// A sound frame begins.
+    /// A valid frame begins.
     Frame {
         /// Byte offset.
         offset: u64,
         /// Records in it.
         records: u32,
     },
-    /// A record of it.
+    /// A record of the current frame.
     Record(ImageRecord<'a>),
-    /// The footer was sound as well: the snapshot is whole.
+    /// The footer is valid too, so the snapshot is complete.
     Whole {
         /// Length of the file.
         len: u64,
     },
-    /// Not what was written. Nothing behind it can be relied on.
+    /// Corrupted data. The rest of the file cannot be trusted.
     Damaged {
-        /// Where.
+        /// Byte offset.
         offset: u64,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
 }
 
-/// Shows the items of one snapshot; whether it is whole.
+/// Passes each item of a snapshot to `show`. Returns whether the snapshot is complete and valid.
 ///
 /// # Errors
-/// As the disk's.
+/// If a disk operation fails.
 pub fn snapshot(disk: &mut dyn Disk, zxid: Zxid, show: &mut dyn FnMut(SnapshotItem<'_>)) -> Result<bool, StorageError> {
     let mut reader = match SnapshotReader::open(disk, zxid) {
         Ok(reader) => reader,
@@ -240,9 +241,8 @@ fn damaged(error: StorageError, show: &mut dyn FnMut(SnapshotItem<'_>)) -> Resul
     }
 }
 
-/// Reads bytes as a segment and as a snapshot, in every way that a folder's files are read: the entry for fuzzing. The
-/// answers do not matter; that there are some does. Gives a number that depends on them all, so that nothing is optimised
-/// away.
+/// Fuzzing entry point: runs every segment and snapshot reader on `bytes`. It only matters that they return. The result
+/// depends on all of them, so that none is optimized away.
 pub fn fuzz(bytes: &[u8]) -> u64 {
     use super::sim_disk::SimDisk;
     let mut seen = 0_u64;

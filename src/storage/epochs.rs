@@ -1,10 +1,12 @@
-//! What a member of an ensemble promised: `accepted` is the highest epoch promised to a leader, `current` the epoch of the history
-//! that is here (reference 2.5).
+//! The persistent epochs of an ensemble member, as in Apache's `QuorumPeer`. `accepted` is the highest epoch promised
+//! to a leader, and `current` is the epoch of the local history.
 //!
-//! A promise is part of every election's time, so it costs no metadata of the file system: two files of one block, made once,
-//! are overwritten in place, each in one sector, and what was saved is told when both are durable. A crash in between leaves the
-//! older in one and the newer in the other: either may be believed then, as nothing was told, and the greater is, as epochs only
-//! grow. One that is damaged or gone is made good from the other; if neither is sound nothing is believed.
+//! Every election waits for an epoch to be saved, so saving avoids file system metadata updates. Two one-block files
+//! are created once and overwritten in place, with all data in one sector. A save is reported when both are durable.
+//!
+//! A crash in between leaves one old and one new copy. Either is safe, because nothing was reported. The greater value
+//! is used, because epochs only grow. A corrupted or missing copy is repaired from the other. If files exist but none
+//! is valid, reading fails.
 //!
 //! ```text
 //! epochs.1, epochs.2: offset size
@@ -16,7 +18,7 @@
 //!     20    4  CRC32 of everything before it; in version 3 at offset 24
 //! ```
 //!
-//! A mark says that the rest of the folder may be incomplete. Bit 0: the history is in doubt ([`Epochs::in_doubt`]). A file with an unknown
+//! A mark says that the rest of the directory may be incomplete. Bit 0: the history is in doubt ([`Epochs::in_doubt`]). A file with an unknown
 //! mark cannot be read. If the two files differ, a mark in either counts, because it is harmless to prove a history twice.
 //!
 //! A third file has the id of the history ([`HistoryId`]). It is replaced before the epochs that change with it. If it is damaged or
@@ -29,8 +31,8 @@
 //!     16    4  CRC32 of bytes 0..16
 //! ```
 //!
-//! Where there are no epochs, Apache's `acceptedEpoch` and `currentEpoch` are taken, decimal text, one file each; they go when the
-//! first epoch is saved.
+//! If these files do not exist, Apache's decimal text files `acceptedEpoch` and `currentEpoch` are read. They are
+//! removed when the first epoch is saved.
 
 use super::core::perform_now;
 use super::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
@@ -39,44 +41,44 @@ use super::log::format::{get_u32, get_u64, is_zero, put_u32, put_u64};
 use super::log::read::read_range;
 use crate::ids::{Epoch, HistoryId, Zxid};
 
-/// Names of the two files with what was promised.
+/// Names of the two copies of the epoch file.
 pub const COPY_NAMES: [&str; 2] = ["epochs.1", "epochs.2"];
 /// Apache's name for the file with the highest epoch promised.
 pub const ACCEPTED_NAME: &str = "acceptedEpoch";
-/// Apache's name for the file with the epoch of the history that is here.
+/// Apache's name for the file with the epoch of the local history.
 pub const CURRENT_NAME: &str = "currentEpoch";
 
 const MAGIC_WORD: &[u8; 8] = b"zooepoch";
-/// Name of the file with the history that the data is of.
+/// Name of the file with the history id.
 const HISTORY_NAME: &str = "epochs.history";
 const HISTORY_MAGIC: &[u8; 8] = b"zoohistr";
-/// Without marks, as earlier releases write and read it.
+/// The format without marks, which earlier releases also read and write.
 const VERSION: u32 = 2;
 const VERSION_WITH_MARKS: u32 = 3;
 const ACCEPTED: usize = 12;
 const CURRENT: usize = 16;
-/// The marks, or without any the CRC.
+/// Offset of the marks, or of the CRC in the format without marks.
 const MARKS: usize = 20;
 const IN_DOUBT: u32 = 1;
-/// No epoch file of Apache's is longer: 19 digits and a line end.
+/// Maximum length of an Apache epoch file: 19 digits and a line ending.
 const TEXT_LEN_MAX: usize = 21;
 /// The highest epoch that a zxid can carry.
 const EPOCH_MAX: u32 = i32::MAX as u32;
 
-/// What a server promised.
+/// The persistent election state of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Epochs {
     /// The highest epoch promised to a leader.
     pub accepted: Epoch,
-    /// The epoch of the history that is here.
+    /// The epoch of the local history.
     pub current: Epoch,
     /// The history may lack acknowledged writes, because the disk was lost. No election counts this server's vote.
     pub in_doubt: bool,
-    /// Which history it is.
+    /// The id of the local history.
     pub history: HistoryId,
 }
 
-/// What changes of it; what is `None` stays as it is.
+/// An update of the epochs. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct EpochChange {
     /// See [`Epochs::accepted`].
@@ -90,7 +92,7 @@ pub struct EpochChange {
 }
 
 impl Epochs {
-    /// With this change.
+    /// Returns the epochs with `change` applied.
     pub fn changed(self, change: EpochChange) -> Self {
         Self {
             accepted: change.accepted.unwrap_or(self.accepted),
@@ -108,12 +110,12 @@ impl From<Epochs> for EpochChange {
     }
 }
 
-/// What was found.
+/// The epochs read at startup.
 pub(super) struct Found {
     pub(super) epochs: Epochs,
-    /// Something of it is not on the disk as it should be: an epoch is taken from the history for want of a file, from Apache's
-    /// text, or one of the files is damaged. It has to be saved before the history goes on: what a leader sends
-    /// to a new member must not pass for an epoch that this member has taken part in.
+    /// The files need rewriting: an epoch was derived from the last zxid or from Apache's text files, or a copy is
+    /// corrupted. They must be saved before the log grows. Otherwise transactions that a leader sends to a new member
+    /// would suggest that the member took part in their epoch.
     pub(super) is_unsaved: bool,
 }
 
@@ -121,17 +123,17 @@ fn temporary(name: &str) -> String {
     format!("{name}.tmp")
 }
 
-/// Whether a name is one of this page's files, finished or not.
+/// Whether `name` is one of this module's files, including temporary ones.
 pub fn is_epoch_file(name: &str) -> bool {
     let name = name.strip_suffix(".tmp").unwrap_or(name);
     COPY_NAMES.contains(&name) || matches!(name, HISTORY_NAME | ACCEPTED_NAME | CURRENT_NAME)
 }
 
-/// What the files say together with `last`, the last zxid of the history that is here (`QuorumPeer.loadDataBase`).
+/// Reads the epochs and checks them against `last`, the last zxid of the local history (`QuorumPeer.loadDataBase`).
 ///
-/// Where Apache refuses to start because the history is of a later epoch than `current` says, this does not if `accepted` is
-/// as late: a server whose power went between the history and the epoch, which are saved in this order, is in that state. It
-/// may go on with the older epoch, with which it can win no election against those that have the newer one.
+/// Apache refuses to start if the history has a later epoch than `current`. This server starts if `accepted` covers
+/// that epoch. The history is saved before the epoch, so a crash in between leaves this state. Keeping the older epoch
+/// is safe, because it loses every election against servers with the newer one.
 ///
 /// # Errors
 /// If both files are damaged, or the epochs contradict each other or the history.
@@ -148,16 +150,16 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
         in_doubt: saved.newest.is_some_and(|epochs| epochs.in_doubt),
         history: read_history(disk)?,
     };
-    // The file that is there is the one to look at.
+    // An error must name a file that exists.
     let names = if saved.newest.is_some() { [COPY_NAMES[0]; 2] } else { [ACCEPTED_NAME, CURRENT_NAME] };
     check(found, last, names, accepted.is_some())?;
     Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound })
 }
 
-/// The epochs of an Apache server whose history ends with `last`, from its files where they are.
+/// The epochs of an Apache server whose history ends with `last`. An epoch without a file defaults to that of `last`.
 ///
 /// # Errors
-/// As [`read`]'s.
+/// As for [`read`].
 pub(super) fn of_apache(accepted: Option<Epoch>, current: Option<Epoch>, last: Zxid) -> Result<Epochs, StorageError> {
     let of_history = last.epoch();
     let found = Epochs {
@@ -169,7 +171,8 @@ pub(super) fn of_apache(accepted: Option<Epoch>, current: Option<Epoch>, last: Z
     Ok(found)
 }
 
-/// Whether the epochs contradict each other or the history. `names` are the files of the accepted and of the current epoch.
+/// Fails if the epochs contradict each other or the history. `names` are the files of the accepted and the current
+/// epoch.
 fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Result<(), StorageError> {
     let contradiction = |file: &str, what| Err(StorageError::Foreign { file: file.to_owned(), offset: 0, what });
     if found.current < last.epoch() && found.accepted < last.epoch() {
@@ -184,14 +187,14 @@ fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Res
     Ok(())
 }
 
-/// Saves epochs; what is `None` stays as it is. Nothing is under way on the disk.
+/// Applies `change` durably. No I/O may be in flight.
 ///
 /// # Errors
-/// As the disk's. What was saved before holds then, or what was to be saved.
+/// If a disk operation fails. The files then hold either the old or the new epochs.
 pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), StorageError> {
     if let Some(history) = change.history {
         match save_history(disk, history) {
-            // The epochs have their room, and do not wait for it.
+            // The epoch files need no new space, so save them even if the history id does not fit.
             Ok(()) | Err(StorageError::Disk(DiskError::Full { .. })) => {}
             Err(error) => return Err(error),
         }
@@ -233,13 +236,13 @@ pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// What the two files say.
+/// The contents of the two epoch files.
 struct Copies {
-    /// The greatest of what sound files say; `None`: there is no file.
+    /// The maximum over the valid copies, or `None` if neither file exists.
     newest: Option<Epochs>,
-    /// Both are there, whole, and say the same.
+    /// Both copies exist, are valid and agree.
     are_both_sound: bool,
-    /// Those that are there, as long as they have to be.
+    /// Which copies exist with the correct length.
     whole: [bool; 2],
 }
 
@@ -256,7 +259,8 @@ impl Copies {
             saved.whole[index] = entry.len == BLOCK_LEN as u64;
             match decode(&read_range(disk, name, 0, BLOCK_LEN + 1)?) {
                 Some(epochs) => {
-                    // A cut between the two left one behind: nothing may be told from the other alone.
+                    // A crash between the two writes left one copy stale. An epoch in only one copy must not be
+                    // reported as saved.
                     saved.are_both_sound &= saved.newest.is_none_or(|other| other == epochs);
                     let newest = saved.newest.get_or_insert_default();
                     newest.accepted = newest.accepted.max(epochs.accepted);
@@ -277,7 +281,7 @@ impl Copies {
         }
     }
 
-    /// Writes one of the two durably; whether its name is still to be made so.
+    /// Writes one copy durably. Returns whether the directory still needs a sync.
     fn write(&self, disk: &mut dyn Disk, index: usize, epochs: Epochs) -> Result<bool, StorageError> {
         let name = COPY_NAMES[index];
         if self.whole[index] {
@@ -410,7 +414,7 @@ mod tests {
         super::save(disk, EpochChange { accepted, current, ..EpochChange::default() })
     }
 
-    /// 2325: a server whose disk was lost must not forget that, whatever happens while it notes it down.
+    /// ZOOKEEPER-2325: a server must remember that its disk was lost, even if it crashes while recording that.
     #[test]
     fn a_mark_survives_a_cut_at_every_step_and_leaves_the_format_when_it_goes() {
         let mark = |disk: &mut SimDisk, in_doubt| {
@@ -441,7 +445,7 @@ mod tests {
         assert_eq!(get_u32(&marked.files()[COPY_NAMES[0]], 8), VERSION, "the release before reads it");
     }
 
-    /// Seed 10014 of the simulator: a server followed a leader of an epoch that the next power cut took back.
+    /// Simulator seed 10014: a server followed a leader in an epoch that the next power failure rolled back.
     #[test]
     fn what_a_full_disk_has_refused_half_way_is_believed_only_if_it_is_durable() {
         let mut half_way = 0;
@@ -500,7 +504,8 @@ mod tests {
         assert_eq!(said(&[(ACCEPTED_NAME, "6\n"), (CURRENT_NAME, "5\r\n")], 4), Ok((6, 5)), "as an editor leaves them");
     }
 
-    /// 2307, 4269, 2354: a server whose power went while it saved an epoch starts again, with what was or with what was to be.
+    /// ZOOKEEPER-2307, ZOOKEEPER-4269, ZOOKEEPER-2354: after a power failure during a save, the server starts with the
+    /// old or the new epoch.
     #[test]
     fn a_cut_at_every_step_of_a_save_leaves_one_or_the_other() {
         let texts = [(ACCEPTED_NAME, "3"), (CURRENT_NAME, "2")];
@@ -583,7 +588,7 @@ mod tests {
         assert_eq!(read(&mut disk, Zxid::ZERO).expect("sound").epochs, epochs(7, 5));
     }
 
-    /// 4643: the history comes first, so the epoch may be behind it; never the other way round.
+    /// ZOOKEEPER-4643: the history is saved first, so the epoch may lag behind it, but never the reverse.
     #[test]
     fn a_history_ahead_of_its_epoch_is_taken_where_it_was_promised_and_refused_elsewhere() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));

@@ -1,42 +1,42 @@
-//! What can be wrong with a data folder, in words that an operator can act on: which file, which offset, what was seen.
+//! Storage errors. Each names the file, the offset and the problem, so that an operator can act on it.
 
 use thiserror::Error;
 
 use super::disk::DiskError;
 use crate::ids::Zxid;
 
-/// Why storage cannot give back, or go on with, what it holds.
+/// The reason why storage cannot recover its data or continue.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum StorageError {
     /// The device or the file system failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Bytes that were durable are not what was written. Nothing was cut or changed.
+    /// Durable data is corrupted. No file was truncated or changed.
     #[error("{file} is damaged at offset {offset}: {what}")]
     Damaged {
-        /// File name within the data folder.
+        /// File name within the data directory.
         file: String,
-        /// Byte offset of the first thing that is wrong.
+        /// Byte offset of the first corruption.
         offset: u64,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
-    /// A file that must be there is not.
+    /// A required file is missing.
     #[error("{file} is missing (offset {offset}): {what}")]
     Missing {
-        /// File name within the data folder.
+        /// File name within the data directory.
         file: String,
-        /// The offset within it up to which, or from which, it is known to be needed.
+        /// The offset up to which, or from which, the file is needed.
         offset: u64,
-        /// Why it is known to have been there.
+        /// The evidence that the file existed.
         what: String,
     },
-    /// The files are sound, but do not fit together.
+    /// The files are valid individually, but inconsistent with each other.
     #[error("{file} does not belong here (offset {offset}): {what}")]
     Foreign {
-        /// File name within the data folder.
+        /// File name within the data directory.
         file: String,
-        /// Byte offset of the field that says so.
+        /// Byte offset of the conflicting field.
         offset: u64,
         /// What was found and what was expected.
         what: String,
@@ -44,13 +44,13 @@ pub enum StorageError {
     /// A transaction of the log cannot be applied to the state before it.
     #[error("{file}: transaction {zxid} at offset {offset} cannot be applied: {what}")]
     Unusable {
-        /// File name within the data folder.
+        /// File name within the data directory.
         file: String,
         /// Byte offset of the record.
         offset: u64,
         /// Its zxid.
         zxid: Zxid,
-        /// Why.
+        /// The cause.
         what: String,
     },
 }
@@ -60,7 +60,7 @@ impl StorageError {
         Self::Damaged { file: file.into(), offset, what: what.into() }
     }
 
-    /// The file that it is about.
+    /// The name of the affected file.
     pub fn file(&self) -> &str {
         match self {
             Self::Disk(DiskError::Full { file } | DiskError::NotFound { file } | DiskError::Failed { file, .. })

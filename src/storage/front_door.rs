@@ -1,8 +1,8 @@
-//! A durable tree in one process: the storage room's front door.
+//! An embedded, durable tree: the high-level API of the storage module.
 //!
-//! [`Storage`] is the log core, the tree and recovery put together, driven by the thread that calls: every change is durable
-//! when its call returns, and the next [`Storage::over`] the same folder finds all of it. It is what a program embeds
-//! that wants ZooKeeper's data model without a server; the server itself drives the same parts from its own threads.
+//! [`Storage`] combines the log core, the tree and recovery, and runs on the calling thread. Every change is durable
+//! when its call returns, and the next [`Storage::over`] on the same directory recovers it. Use it to get ZooKeeper's
+//! data model without a server. The server drives the same components from its own threads.
 
 use std::collections::BTreeMap;
 
@@ -23,16 +23,16 @@ use crate::wire::op::OpCode;
 use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, SubTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// How a [`Storage`] is to be.
+/// Options of a [`Storage`].
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
-    /// How the log core writes.
+    /// Options of the log core.
     pub core: core::Options,
-    /// How the tree is to be.
+    /// Options of the tree.
     pub tree: tree::Options,
-    /// A snapshot is taken after so many changes (`snapCount`); 0: only when asked for.
+    /// Number of changes between automatic snapshots (`snapCount`). 0 disables them.
     pub snapshot_every: u64,
-    /// Names the log if it begins now. Must be drawn at random: it is how bytes from another log are told apart.
+    /// The id for a new log. Must be random, because it is used to detect data from another log.
     pub log_id: u64,
 }
 
@@ -47,7 +47,7 @@ impl StorageOptions {
 /// Why an operation was refused. Nothing has changed, unless it is [`OperationError::Failed`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum OperationError {
-    /// There is no such znode, or for a creation no parent.
+    /// The znode does not exist or, for `create`, its parent does not.
     #[error("no znode at {0}")]
     NoNode(String),
     /// The znode exists.
@@ -56,30 +56,30 @@ pub enum OperationError {
     /// The znode has children.
     #[error("{0} has children")]
     NotEmpty(String),
-    /// The writer has not seen the present version.
+    /// The writer has not seen the current version.
     #[error("version {given} is not the successor of {present}")]
     BadVersion {
         /// The znode's version.
         present: i32,
-        /// What was given.
+        /// The version that the caller passed.
         given: i32,
     },
-    /// Not an absolute path as ZooKeeper wants them, or one that is the server's own.
+    /// The path is not a valid absolute ZooKeeper path, or is reserved for the server.
     #[error("path {0:?} is invalid or reserved")]
     BadPath(String),
-    /// Path and data are more than a record may hold.
+    /// Path and data exceed the maximum record length.
     #[error("transaction too large: {len} bytes, at most {len_max} are allowed")]
     TooLong {
         /// Bytes of the transaction.
         len: usize,
-        /// The bound.
+        /// The limit in bytes.
         len_max: usize,
     },
-    /// The device is full. Reads go on; writes do when there is room.
+    /// The device is full. Reads still work, and writes resume when space is available.
     #[error("no space left on the device")]
     Full,
-    /// The device failed. What was not acknowledged before may or may not be there when the folder is opened again; this
-    /// storage has ended.
+    /// The device failed, and this storage accepts no more writes. Unacknowledged changes may or may not be recovered
+    /// when the directory is reopened.
     #[error(transparent)]
     Failed(#[from] StorageError),
 }
@@ -97,7 +97,7 @@ impl From<DiskError> for OperationError {
 /// use zoo_server::storage::{OperationError, Storage, StorageOptions};
 /// use zoo_server::time::WallTime;
 ///
-/// // A disk in memory stands for the folder here.
+/// // A disk in memory stands for the directory here.
 /// let disk = SimDisk::new(1);
 /// let open = |disk: &SimDisk| {
 ///     Storage::over(Box::new(disk.clone()), StorageOptions::new(0x5eed), Box::new(|| WallTime(0)))
@@ -123,7 +123,7 @@ pub struct Storage {
     clock: Box<dyn FnMut() -> WallTime + Send>,
     snapshot_every: u64,
     since_snapshot: u64,
-    /// Sum of what was admitted, against `admit_through`.
+    /// Total cost of admitted batches, limited by `admit_through`.
     admitted: u64,
     admit_through: u64,
     full: bool,
@@ -134,10 +134,11 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Opens the folder behind `disk`, recovering what is there; an empty one becomes a new tree. `clock` stamps changes.
+    /// Opens the directory of `disk` and recovers its data. An empty directory yields a new tree. `clock` supplies the
+    /// timestamps of changes.
     ///
     /// # Errors
-    /// If anything that was acknowledged is missing or damaged, with the file and the offset.
+    /// If acknowledged data is missing or corrupted. The error names the file and the offset.
     pub fn over(
         mut disk: Box<dyn Disk>,
         options: StorageOptions,
@@ -189,7 +190,7 @@ impl Storage {
     /// Creates a znode that has `version` from the start; its parent must exist.
     ///
     /// # Errors
-    /// [`OperationError`]; durable only if there is none.
+    /// See [`OperationError`]. Durability is guaranteed only on success.
     pub fn create(&mut self, path: &str, data: &[u8], version: i32) -> Result<Stat, OperationError> {
         let parent = check_path(path)?;
         let view = self.tree.view();
@@ -207,7 +208,7 @@ impl Storage {
         if version == 0 {
             self.change(OpCode::CREATE, create)?;
         } else {
-            // A creation begins at 0; what sets it to another version has to be one transaction with it.
+            // A new znode has version 0. Setting another version must be part of the same transaction.
             let set = Txn::SetData { path: path.into(), data: Some(data), version };
             let subs = vec![SubTxn { op: OpCode::CREATE, txn: create }, SubTxn { op: OpCode::SET_DATA, txn: set }];
             self.change(OpCode::MULTI, Txn::Multi(subs))?;
@@ -215,11 +216,11 @@ impl Storage {
         self.get(path).map(|(_, stat)| stat)
     }
 
-    /// Replaces a znode's data. `version` is the new version: it must be the present one's successor, so that a writer that
-    /// has not seen the present data is refused.
+    /// Replaces a znode's data. `version` is the new version and must be the current version plus one. This rejects a
+    /// writer that has not seen the current data.
     ///
     /// # Errors
-    /// [`OperationError`]; durable only if there is none.
+    /// See [`OperationError`]. Durability is guaranteed only on success.
     pub fn set(&mut self, path: &str, data: &[u8], version: i32) -> Result<Stat, OperationError> {
         check_path(path)?;
         let (_, stat) = self.get(path)?;
@@ -234,7 +235,7 @@ impl Storage {
     /// Deletes a znode that has no children.
     ///
     /// # Errors
-    /// [`OperationError`]; durable only if there is none.
+    /// See [`OperationError`]. Durability is guaranteed only on success.
     pub fn delete(&mut self, path: &str) -> Result<(), OperationError> {
         check_path(path)?;
         let (_, stat) = self.get(path)?;
@@ -249,17 +250,17 @@ impl Storage {
         self.durable
     }
 
-    /// Takes a snapshot now, unless one is under way; it is complete when this returns.
+    /// Starts a snapshot unless one is in progress, and waits for it.
     ///
     /// # Errors
-    /// [`OperationError::Failed`]. Without room for it the snapshot is given up, which harms nothing.
+    /// [`OperationError::Failed`]. On a full disk the snapshot is skipped, which loses no data.
     pub fn snapshot(&mut self) -> Result<(), OperationError> {
         self.begin_snapshot();
         self.drive(|storage| !storage.core.is_snapshotting())
     }
 
-    /// Finishes what is under way and marks the log as complete. Dropping a storage instead loses nothing either, but
-    /// leaves this mark out.
+    /// Finishes pending writes and writes the durable marker. Dropping the storage loses no data either, but omits the
+    /// marker.
     ///
     /// # Errors
     /// [`OperationError::Failed`].
@@ -268,8 +269,8 @@ impl Storage {
         self.drive(|storage| storage.core.has_ended())
     }
 
-    /// Makes a transaction: first certain of its room, then of the disk. The tree is changed in between, for its digest is
-    /// part of the record; if the disk fails then, this storage has ended anyway.
+    /// Commits a transaction: reserves space, applies it to the tree, then writes it. The tree changes before the
+    /// write, because the record contains its digest. If the write fails, this storage has failed anyway.
     fn change(&mut self, op: OpCode, txn: Txn<'_>) -> Result<(), OperationError> {
         if let Some(error) = &self.failed {
             return Err(error.clone().into());
@@ -299,7 +300,7 @@ impl Storage {
         self.core.handle(Command::Append(batch));
         self.drive(|storage| storage.durable >= zxid || storage.core.waits_for_room())?;
         if self.durable < zxid {
-            // It may be on the disk or not: only the next start can tell.
+            // The record may or may not be on disk. Only recovery can tell.
             let error = StorageError::Disk(DiskError::Full { file: "log".to_owned() });
             self.failed = Some(error.clone());
             return Err(error.into());
@@ -320,11 +321,11 @@ impl Storage {
         }
     }
 
-    /// Waits until there is certainly room for a record of so many bytes.
+    /// Waits until space is guaranteed for a record of `len` bytes.
     fn admit(&mut self, len: usize) -> Result<(), OperationError> {
         let cost = super::log::format::batch_cost(len + super::log::format::RECORD_HEADER_LEN);
         if self.full {
-            // Room may have come back since.
+            // Space may have been freed since the last attempt.
             self.full = false;
             self.core.handle(Command::Tick);
         }
@@ -358,13 +359,13 @@ impl Storage {
             Report::Durable { through, .. } => self.durable = through,
             Report::Room { admit_through, full } => (self.admit_through, self.full) = (admit_through, full),
             Report::Failed(error) => self.failed = Some(error),
-            // The rest tells of snapshots and files, or answers what is never asked here.
+            // The other reports concern snapshots, files, or commands that this type never sends.
             _ => {}
         }
     }
 }
 
-/// The path's parent, if it is an absolute path of a znode that programs may change (`PathUtils.validatePath`).
+/// Checks that `path` is valid (`PathUtils.validatePath`) and not reserved. Returns its parent.
 fn check_path(path: &str) -> Result<&str, OperationError> {
     let bad = || OperationError::BadPath(path.to_owned());
     let names = path.strip_prefix('/').ok_or_else(bad)?;

@@ -1,14 +1,14 @@
-//! What a snapshot's records say: sessions, access control lists and znodes of one version. Big endian.
+//! Snapshot records: the sessions, access control lists and znodes of one version. All numbers are big endian.
 //!
 //! ```text
 //! session:  u8 1 | i64 id | i32 timeout, ms
-//! list:     u8 2 | u32 number | u32 bytes | the list as it travels (jute)
+//! list:     u8 2 | u32 number | u32 bytes | the list in wire encoding (jute)
 //! znode:    u8 3 | u32 bytes of path | path | u32 bytes of data (2^32 - 1: null) | data | u32 list (2^32 - 1: open)
 //!           | i64 czxid, mzxid, ctime, mtime, pzxid, ephemeral owner | i32 version, cversion, aversion
 //! ```
 //!
-//! A frame holds records of one kind only, and the kinds come in this order, so that a reader knows all lists before the
-//! first znode, and may hand frames of znodes to several threads.
+//! A frame holds records of one kind, and the kinds appear in this order. So a reader knows all ACLs before the first
+//! znode, and can decode znode frames on several threads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::wire::txn::TxnDigest;
 const SESSION: u8 = 1;
 const LIST: u8 = 2;
 const ZNODE: u8 = 3;
-/// Stands for null data.
+/// The length that encodes null data.
 const NULL_LEN: u32 = u32::MAX;
 
-/// Gives out one version of the tree with the sessions that belong to it.
+/// Serializes one version of the tree and its sessions.
 pub struct ImageSource {
     walk: Walk,
     info: SnapshotInfo,
@@ -38,14 +38,14 @@ pub struct ImageSource {
 }
 
 impl ImageSource {
-    /// The version, and the sessions with their timeouts as they were right behind its last transaction.
+    /// `sessions` holds the sessions and their timeouts as of the last transaction of `version`.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         let lists = version.saved_acls();
         let (zxid, digest) = (version.zxid(), version.digest());
         let walk = Walk::new(version);
         let info = SnapshotInfo {
             zxid,
-            // Where digests are switched off the tree's is zero, and means nothing.
+            // If digests are disabled, the tree's digest is zero and has no meaning.
             digest_version: if digest == 0 { 0 } else { TxnDigest::VERSION as u32 },
             digest,
             sessions: sessions.len() as u64,
@@ -62,7 +62,7 @@ impl ImageSource {
         }
     }
 
-    /// To be installed over a state of which it has nothing, if `is_foreign`; see [`SnapshotSource::is_of_another_history`].
+    /// Sets whether this snapshot replaces an unrelated history. See [`SnapshotSource::is_of_another_history`].
     pub fn over_another_history(self, is_foreign: bool) -> Self {
         Self { is_foreign, ..self }
     }
@@ -144,7 +144,7 @@ pub enum RecordKind {
     Znodes,
 }
 
-/// Why a frame's records cannot be read, and where in the payload. Its CRC was sound, so the writer was wrong.
+/// The payload offset and description of a decoding error. The frame's CRC was valid, so the writer was at fault.
 pub type ImageError = (usize, &'static str);
 
 /// A record of a snapshot.
@@ -152,7 +152,7 @@ pub type ImageError = (usize, &'static str);
 pub enum ImageRecord<'a> {
     /// A session.
     Session {
-        /// Which.
+        /// The session id.
         session: SessionId,
         /// Its timeout.
         timeout_ms: i32,
@@ -161,7 +161,7 @@ pub enum ImageRecord<'a> {
     List {
         /// Its number within the snapshot.
         number: u32,
-        /// What it says.
+        /// Its entries.
         list: AclList<'a>,
     },
     /// A znode.
@@ -172,12 +172,12 @@ pub enum ImageRecord<'a> {
         data: Option<&'a [u8]>,
         /// The number of its list within the snapshot; 2^32 - 1 for the open one.
         list: u32,
-        /// Its numbers.
+        /// Its persistent metadata.
         stat: StatPersisted,
     },
 }
 
-/// Which kind of records the payload holds, by its first; nothing for an empty one.
+/// The kind of the first record in the payload, or `None` if the payload is empty.
 pub fn kind_of(payload: &[u8]) -> Result<Option<RecordKind>, ImageError> {
     match payload.first() {
         None => Ok(None),
@@ -196,7 +196,7 @@ pub struct ImageRecords<'a> {
 }
 
 impl<'a> ImageRecords<'a> {
-    /// Of a frame's payload.
+    /// Iterates over a frame's payload.
     pub fn new(payload: &'a [u8]) -> Self {
         Self { payload, at: 0 }
     }
@@ -278,10 +278,10 @@ impl<'a> Iterator for ImageRecords<'a> {
     }
 }
 
-/// A snapshot's lists, by their numbers there, as the tree that is being loaded numbers them.
+/// Maps the ACL numbers of a snapshot to the ACL ids of the tree being loaded.
 pub type ListNumbers = BTreeMap<u32, AclId>;
 
-/// Adds the znodes of a frame's records to a part of the tree: what threads do beside each other.
+/// Decodes the znodes of a frame into `part`. Several threads can do this in parallel.
 pub fn decode_znodes(payload: &[u8], lists: &ListNumbers, part: &mut Part) -> Result<(), ImageError> {
     for record in ImageRecords::new(payload) {
         let ImageRecord::Znode { path, data, list, stat } = record? else {

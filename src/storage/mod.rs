@@ -1,21 +1,21 @@
-//! What survives a power cut: the log, the snapshots, and how a server finds its way back from them.
+//! Durable state: the transaction log, snapshots and recovery.
 //!
-//! A transaction is a zxid and bytes to the log; nothing here knows what it means, except [`image`] and [`recovery`],
-//! which turn files back into a tree.
+//! The log treats a transaction as a zxid and opaque bytes. Only [`image`] and [`recovery`] interpret the contents, to
+//! rebuild the tree.
 //!
-//! | part | |
+//! | module | purpose |
 //! |---|---|
-//! | [`disk`] | the seam to the world: one folder of files made of blocks |
-//! | [`log`] | the log's format, how it is written into buffers and how it is read and judged |
-//! | [`snapshot`] | the format of an exact copy of one version |
-//! | [`image`] | what the records of a snapshot say |
-//! | [`recovery`] | newest good snapshot, then the log |
-//! | [`epochs`] | what a member of an ensemble promised |
-//! | [`core`] | the one that writes: appends, segments, snapshots, purging, as a state machine over a disk |
-//! | [`front_door`] | a durable tree in one process: the front door |
-//! | [`apache`] | the body of Apache's snapshots, as a leader sends it to a learner |
-//! | [`dump`] | what the files hold, for the operator's tools |
-//! | [`sim_disk`] | a disk in memory that loses, tears, fills and rots, for tests and the simulator |
+//! | [`disk`] | the I/O interface: one directory of files made of blocks |
+//! | [`log`] | log format, write buffers, reading and validation |
+//! | [`snapshot`] | file format of an exact copy of one version of the tree |
+//! | [`image`] | encoding of snapshot records |
+//! | [`recovery`] | loads the newest valid snapshot, then replays the log |
+//! | [`epochs`] | accepted and current epoch of an ensemble member |
+//! | [`core`] | the only writer: a state machine for appends, segments, snapshots and purging |
+//! | [`front_door`] | high-level API: an embedded, durable tree |
+//! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
+//! | [`dump`] | file inspection for operator tools |
+//! | [`sim_disk`] | in-memory disk with fault injection, for tests and the simulator |
 
 pub mod apache;
 pub mod core;

@@ -1,16 +1,16 @@
-//! The way back: the newest good snapshot, then the log behind it.
+//! Recovery: loads the newest valid snapshot, then replays the log after it.
 //!
-//! A damaged snapshot is passed over only if an older one (or the beginning of the log) and the log from there on
-//! hold everything; otherwise its damage is the error. Nothing in the folder is changed here.
+//! A corrupted snapshot is skipped only if the log can rebuild the state from an older snapshot or from the beginning.
+//! Otherwise recovery fails with that snapshot's error. Recovery never modifies the directory.
 //!
-//! If the log ends before the newest snapshot, its folder is an older copy (`dataLogDir` on another device, restored backups). The snapshot
+//! If the log ends before the newest snapshot, its directory is an older copy (`dataLogDir` on another device, restored backups). The snapshot
 //! held only what was durable in the log, so the server continues from the snapshot. It has lost the writes that it acknowledged after the
 //! snapshot. So the history of a member is in doubt ([`Epochs::in_doubt`]): no election counts its vote until it has a leader's history, or
 //! until all voters have answered, as in an ensemble that was restored as a whole. The same holds for a snapshot without any log.
 //!
-//! Where it pays, work is spread: threads decode a snapshot's znodes while another reads and checks the file; when all are
-//! there, two build the tree of them ([`Loader::finish_load_by`]); and the log is read and checked ahead of the thread that
-//! applies it.
+//! Recovery runs in parallel where that pays off. One thread reads and verifies the snapshot while others decode its
+//! znodes. Two threads then build the tree ([`Loader::finish_load_by`]). The log is read and verified ahead of the
+//! thread that applies it.
 
 mod applied;
 
@@ -35,22 +35,22 @@ use crate::ids::{SessionId, Zxid};
 use crate::tree::{self, Loader, Part, Tree};
 use crate::wire::txn::TxnDigest;
 
-/// Frames of a snapshot, or pieces of the log, that are read ahead of decoding at most.
+/// Read-ahead limits, in snapshot frames and in log pieces.
 const FRAMES_AHEAD_MAX: usize = 32;
 const PIECES_AHEAD_MAX: usize = 4;
 
-/// How to recover.
+/// Recovery options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How the tree is to be.
+    /// Options of the recovered tree.
     pub tree: tree::Options,
-    /// Threads that decode beside the one that calls; 0: it does all by itself.
+    /// Number of extra decoding threads. With 0, the calling thread does all the work.
     pub threads: usize,
-    /// Whether the server is a member of an ensemble: then its epoch files count.
+    /// Whether the server is an ensemble member. Only then are the epoch files read.
     pub is_member: bool,
-    /// How many of the last records are given back at most, and how many bytes of payload they may have.
+    /// Maximum number of recent records to return as history.
     pub history_records_max: usize,
-    /// See `history_records_max`.
+    /// Maximum total payload of those records, in bytes.
     pub history_bytes_max: usize,
 }
 
@@ -66,16 +66,16 @@ impl Default for Options {
     }
 }
 
-/// How far recovery is.
+/// A progress update from recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// Reading the snapshot of this version.
     Snapshot {
-        /// Which.
+        /// The snapshot's zxid.
         zxid: Zxid,
         /// Bytes read.
         read: u64,
-        /// Bytes in all.
+        /// Total bytes.
         len: u64,
     },
     /// Applying the log.
@@ -89,7 +89,7 @@ pub enum Progress {
     },
 }
 
-/// What was found.
+/// The result of recovery.
 pub struct Recovered {
     /// The newest state.
     pub tree: Tree,
@@ -97,7 +97,7 @@ pub struct Recovered {
     pub sessions: BTreeMap<SessionId, i32>,
     /// Where the log ends; for [`super::core::LogCore::open`].
     pub tail: LogTail,
-    /// The snapshot it began from.
+    /// The snapshot that recovery started from.
     pub snapshot: Option<Zxid>,
     /// The size of its file; 0 if there was none.
     pub snapshot_len: u64,
@@ -105,21 +105,21 @@ pub struct Recovered {
     pub passed_over: Vec<StorageError>,
     /// Transactions applied from the log.
     pub transactions: u64,
-    /// Transactions after which the tree's digest was not the one in the log, and the first of them. Apache only counts
-    /// these, too (`digest_mismatches_count`).
+    /// The number of transactions after which the tree digest differed from the logged one, and the first such zxid.
+    /// Apache also only counts them (`digest_mismatches_count`).
     pub digest_mismatches: (u64, Option<Zxid>),
-    /// What the server promised; without files, and where they are not asked for, the epoch of the last zxid.
+    /// The saved epochs. Without epoch files, or on a standalone server, both are the epoch of the last zxid.
     pub epochs: Epochs,
-    /// The last records of the log, oldest first, as many as the options ask for and the log has.
+    /// The most recent records of the log, oldest first, up to the limits in the options.
     pub history: Vec<(Zxid, Bytes)>,
 }
 
-/// Brings back what the folder holds. Changes nothing.
+/// Recovers the state from the directory without modifying it.
 ///
-/// `progress` is called now and then from the calling thread; it may look at a clock.
+/// `progress` is called periodically on the calling thread, and may read a clock.
 ///
 /// # Errors
-/// If anything that was ever acknowledged would be missing: which file, at which offset, and what was found there.
+/// If acknowledged data would be missing. The error names the file, the offset and the problem.
 pub fn recover(
     disk: &mut dyn Disk,
     options: &Options,
@@ -132,7 +132,8 @@ pub fn recover(
     let mut damaged = Vec::new();
     let mut start = None;
     for (zxid, name) in &snapshots {
-        // An older snapshot is of no use where the log does not reach back to it; the newer one's damage is the error.
+        // An older snapshot is useless if the log does not reach back to it. Report the newer snapshot's corruption
+        // instead.
         if !passed_over.is_empty() && index.replay(*zxid).is_err() {
             break;
         }
@@ -169,7 +170,7 @@ pub fn recover(
     }
     let mut has_lost_log = false;
     if let (None, Some(log_id)) = (tail.log_id, start.log_id) {
-        // A snapshot alone, as an operator may have restored it: its log goes on from there.
+        // A snapshot without a log, for example restored by an operator. Continue its log from there.
         tail.log_id = Some(log_id);
         tail.end = Position::start(log_id, start.zxid);
         has_lost_log = true;
@@ -203,10 +204,10 @@ pub fn recover(
     })
 }
 
-/// The state of one snapshot alone, and its sessions with their timeouts in ms.
+/// Loads one snapshot without the log. Returns the tree, and the sessions with their timeouts in ms.
 ///
 /// # Errors
-/// If it is not whole.
+/// If the snapshot is incomplete or corrupted.
 pub fn load(
     disk: &mut dyn Disk,
     zxid: Zxid,
@@ -214,17 +215,17 @@ pub fn load(
     progress: &mut dyn FnMut(Progress),
 ) -> Result<(Tree, BTreeMap<SessionId, i32>), StorageError> {
     let is_there = |name: &String| disk.list().is_ok_and(|entries| entries.iter().any(|entry| entry.name == *name));
-    // The power may have gone before an installed one had its own name.
+    // After a crash, an installed snapshot may still have its temporary name.
     let name = Some(installed_name(zxid)).filter(is_there).unwrap_or_else(|| snapshot_name(zxid));
     let Start { tree, sessions, .. } = load_snapshot(disk, &name, zxid, None, options, progress)?;
     Ok((tree, sessions))
 }
 
-/// Lets go of the folder, brings back what it holds now, and opens it again: how the state at a cut is had
-/// ([`super::core::Report::Truncated`]). Room is counted from the start again.
+/// Releases the directory, recovers it and reopens it. Use it to get the state after a truncation
+/// ([`super::core::Report::Truncated`]). Space accounting restarts from zero.
 ///
 /// # Errors
-/// As [`recover`]'s and [`LogCore::open`]'s. The folder has no owner then.
+/// As for [`recover`] and [`LogCore::open`]. No log core owns the directory afterwards.
 pub fn reload(
     core: LogCore,
     disk: &mut dyn Disk,
@@ -238,13 +239,13 @@ pub fn reload(
     Ok((core, recovered))
 }
 
-/// The snapshots from which the log may go on.
+/// The snapshots that recovery may start from.
 struct Candidates {
     /// Newest first, with their file names.
     snapshots: Vec<(Zxid, String)>,
-    /// One of them, if it does not have its own name yet.
+    /// The candidate that was installed but still has its temporary name, if any.
     installed: Option<Zxid>,
-    /// Those of a log that was replaced.
+    /// Obsolete snapshots of a replaced log.
     void: Vec<String>,
 }
 
@@ -262,7 +263,7 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
     }
     for name in names {
         let Some(zxid) = snapshot_zxid(&name) else { continue };
-        // One whose header cannot be read counts as this log's: its damage must not be passed over in silence.
+        // A snapshot with an unreadable header counts as part of this log, so that its corruption is reported.
         let is_void = match own {
             Some(own) => SnapshotReader::log_of(disk, &name, zxid)?.is_some_and(|log_id| log_id != own),
             None => false,
@@ -277,7 +278,7 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
     Ok(found)
 }
 
-/// The last records of the log, as far as the options want them and the segments reach: read backwards, segment by segment.
+/// Reads the most recent records, up to the limits in the options, going backwards segment by segment.
 fn read_history(
     disk: &mut dyn Disk,
     index: &LogIndex,
@@ -288,7 +289,7 @@ fn read_history(
     let mut left = options.history_bytes_max;
     let mut end = Some(tail.end);
     for info in index.segments.iter().rev() {
-        // The segment in which the log ends may not be the last one with a header: that may be one that was never in use.
+        // The newest segment with a header may never have been used. The log then ends in an earlier one.
         let Some(through) = end.filter(|end| end.sequence == info.header.sequence) else { continue };
         end = Some(info.header.previous);
         if newest_first.len() >= options.history_records_max || left == 0 {
@@ -317,14 +318,14 @@ fn read_history(
     Ok(newest_first)
 }
 
-/// What the log is applied to.
+/// The state that the replay starts from.
 struct Start {
     tree: Tree,
     sessions: BTreeMap<SessionId, i32>,
     zxid: Zxid,
-    /// The log of the snapshot it came from.
+    /// The snapshot's log id, or `None` without a snapshot.
     log_id: Option<u64>,
-    /// The size of its file.
+    /// The size of the snapshot file.
     len: u64,
 }
 
@@ -367,7 +368,7 @@ fn load_frames(
         kind: RecordKind::Sessions,
         counts: [0; 3],
     };
-    // What the header says is not yet confirmed by a footer: no more is reserved than the file could hold.
+    // The footer has not confirmed the header's count yet, so cap the reservation.
     let znodes = usize::try_from(info.znodes).unwrap_or(0).min(1 << 22);
     let new_part = |loader: &Loader| {
         let mut part = loader.part();
@@ -386,10 +387,10 @@ fn load_frames(
         }
         load.insert(part)?;
     } else {
-        // The first in the file of what the threads found wrong.
+        // If several decoders fail, the error at the lowest offset is reported.
         let decoded = thread::scope(|scope| {
             let (frames_in, frames) = flume::bounded::<(SnapshotFrame, Arc<ListNumbers>)>(FRAMES_AHEAD_MAX);
-            // Never more than were under way: a frame comes back for each that went in.
+            // Bounded in practice: only frames sent through the bounded channel come back.
             let (used_in, used) = flume::unbounded::<SnapshotFrame>();
             let decoders: Vec<_> = (0..options.threads)
                 .map(|_| {
@@ -398,14 +399,14 @@ fn load_frames(
                 })
                 .collect();
             drop((frames, used_in));
-            // Closes the channel to the threads whatever happens, so that they end.
+            // The sender is dropped on every exit path, so that the decoders end.
             let frames_in = frames_in;
             while let Some(frame) = reader.next_frame(disk)? {
                 progress(reader.offset());
                 if load.take_small(&frame)? {
                     continue;
                 }
-                // If all of them have met something that they cannot decode, they tell of it below.
+                // Sending fails if all decoders have failed. Their errors are collected below.
                 if frames_in.send((frame, Arc::clone(&load.lists))).is_err() {
                     break;
                 }
@@ -452,10 +453,10 @@ fn load_frames(
     Ok((tree, sessions))
 }
 
-/// The znodes that a thread decoded, or the offset of the frame that it could not decode, and what was wrong.
+/// The znodes that a thread decoded, or the offset of the failing frame and the error.
 type Decoded = Result<Part, (u64, ImageError)>;
 
-/// Decodes frames of znodes as long as some come, and gives each back for its room.
+/// Decodes znode frames until the channel closes, and sends each frame back for reuse.
 fn decode_frames(
     frames: &flume::Receiver<(SnapshotFrame, Arc<ListNumbers>)>,
     used: &flume::Sender<SnapshotFrame>,
@@ -463,7 +464,7 @@ fn decode_frames(
 ) -> Decoded {
     for (frame, lists) in frames {
         decode_znodes(frame.payload(), &lists, &mut part).map_err(|problem| (frame.offset, problem))?;
-        // The reader may have met damage and left.
+        // The reader may have stopped on corruption.
         let _ = used.send(frame);
     }
     Ok(part)
@@ -485,7 +486,7 @@ impl Load<'_> {
         StorageError::damaged(self.name, offset + (field::PAYLOAD + at) as u64, what)
     }
 
-    /// Takes a frame of sessions or lists; false if it is one of znodes.
+    /// Loads a frame of sessions or ACLs. Returns `false` for a frame of znodes.
     fn take_small(&mut self, frame: &SnapshotFrame) -> Result<bool, StorageError> {
         let error = |load: &Self, error| load.damaged(frame.offset, error);
         let Some(kind) = kind_of(frame.payload()).map_err(|problem| error(self, problem))? else { return Ok(true) };
@@ -545,12 +546,12 @@ fn replay(
     }
     thread::scope(|scope| {
         let (pieces_in, pieces) = flume::bounded::<(ReplaySegment, usize)>(PIECES_AHEAD_MAX);
-        // Never more than were under way, as above.
+        // Bounded in practice: only pieces sent through the bounded channel come back.
         let (used_in, used) = flume::unbounded::<ReplaySegment>();
         let reading = scope.spawn(move || {
             while let Some(piece) = replay.next_piece(disk)? {
                 if pieces_in.send((piece, replay.remaining())).is_err() {
-                    // The other side has met a record that it cannot use, and tells of it.
+                    // The applying thread failed on a record and reports the error.
                     return Ok(None);
                 }
                 used.try_iter().for_each(|piece| replay.recycle(piece));
@@ -564,7 +565,7 @@ fn replay(
             if result.is_err() {
                 break;
             }
-            // The reader may have met damage and left.
+            // The reader may have stopped on corruption.
             let _ = used_in.send(piece);
         }
         drop(pieces);
@@ -572,7 +573,7 @@ fn replay(
             Ok(tail) => tail,
             Err(panic) => std::panic::resume_unwind(panic),
         };
-        // Damage met while reading ahead lies behind what could not be applied.
+        // Report an apply error first, because any read-ahead error is later in the log.
         result?;
         Ok(tail?.expect("the whole log was read, or one of the two sides failed"))
     })
@@ -696,7 +697,7 @@ mod tests {
         }
     }
 
-    /// 4643: what a leader sends to a new member is no epoch that this member has taken part in.
+    /// ZOOKEEPER-4643: receiving a leader's transactions does not mean that a new member took part in their epoch.
     #[test]
     fn a_new_member_that_stops_within_its_first_history_is_in_no_epoch_yet() {
         let mut disk = SimDisk::new(3);
@@ -723,14 +724,14 @@ mod tests {
         assert_eq!(recover(&mut disk, &all, &mut |_| {}).expect("sound").history, records);
         let few = Options { history_bytes_max: records[0].1.len() * 2 - 1, ..all };
         assert_eq!(recover(&mut disk, &few, &mut |_| {}).expect("sound").history, records[2..]);
-        // A server alone takes part in no epoch, and leaves no files.
+        // A standalone server takes part in no epoch and writes no epoch files.
         let mut disk = SimDisk::new(3);
         let empty = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("an empty folder");
         LogCore::open(&mut disk, core::Options::default(), &empty.tail, 9).expect("no fault");
         assert!(disk.files().is_empty());
     }
 
-    /// A znode of its own, at the next zxid.
+    /// Creates a new znode at the next zxid.
     fn create(tree: &mut Tree, path: &str) -> (Zxid, Vec<u8>) {
         let zxid = tree.view().zxid().next();
         let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(zxid.0), op: OpCode::CREATE };
@@ -745,8 +746,8 @@ mod tests {
         (zxid, bytes)
     }
 
-    /// What a leader's state has taken the place of may have snapshots that are newer than it. They are void as soon as the new log
-    /// is there, though the power may go before they do.
+    /// A replaced state may have snapshots newer than the leader's. They are obsolete once the new log exists, even if
+    /// a power failure prevents their removal.
     #[test]
     fn snapshots_of_a_replaced_log_are_void() {
         let how = core::Options { segment_len: 64 << 10, record_len_max: 6000, ..core::Options::default() };
@@ -810,14 +811,14 @@ mod tests {
         assert!(with_void > 20, "{with_void} images had both logs' snapshots");
     }
 
-    /// ZOOKEEPER-3231: damaged snapshots counted among those retained, and the only good one went.
+    /// ZOOKEEPER-3231: corrupted snapshots counted as retained, and the only valid one was purged.
     #[test]
     fn damaged_snapshots_do_not_count_and_go_when_enough_good_ones_are_there() {
         let how = core::Options { segment_len: 64 << 10, record_len_max: 6000, ..core::Options::default() };
         assert_eq!(how.snapshots_retained, 3);
         let mut disk = SimDisk::new(3);
         let mut tree = Tree::new(tree::Options::default());
-        // A start, a write, and a snapshot of it; the snapshots that count, and those that are damaged.
+        // Starts, writes and takes a snapshot. Returns the valid and the corrupted snapshots.
         let mut run = |disk: &mut SimDisk| {
             let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("nothing is lost");
             assert_eq!(contents(found.tree.view()), contents(tree.view()));
@@ -837,7 +838,7 @@ mod tests {
             disk.damage(&snapshot_name(Zxid(zxid)), |bytes| bytes[5000] ^= 1);
         }
         assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4)], 2), "the operator may want to look at them");
-        // Recovery does not read them any more: what was found stays known.
+        // Recovery no longer reads these snapshots, but they remain known as corrupted.
         assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4), Zxid(5)], 0));
         assert!(!disk.files().into_keys().any(|name| name.contains("damaged")));
         assert_eq!(run(&mut disk), (vec![Zxid(4), Zxid(5), Zxid(6)], 0));

@@ -1,14 +1,16 @@
-//! A disk in memory that behaves as badly as a real one may, and no worse.
+//! An in-memory disk that simulates the faults a real disk may have, and no others.
 //!
-//! It records every operation, so that a power cut can be played after any of them: [`SimDisk::cut_power_after`] freezes
-//! it there (everything later fails), and [`SimDisk::crash_image`] builds a disk as it may look after the cut: what was synced
-//! is there; of each write that was not, any of its 512-byte sectors, drawn from a seed; names that were not synced with
-//! the directory are the old or the new ones; a length that was not synced is the old or the new one. Beside that,
-//! the n-th write or sync can be made to fail, the device can be full, and bits can be flipped.
+//! It records every operation, so a power failure can be simulated after any of them. [`SimDisk::cut_power_after`]
+//! makes all later operations fail, and [`SimDisk::crash_image`] builds a possible resulting disk:
+//! - Synced data survives.
+//! - Of each unsynced write, a seeded random subset of its 512-byte sectors survives.
+//! - Unsynced names and file lengths have either the old or the new value.
 //!
-//! Cloning shares the device: a second handle reads what the first wrote, as a tool or a restarted process would. Each
-//! handle gets its own completions only; what is under way when a handle is dropped is done or not, as when a process
-//! is killed.
+//! Tests can also fail the n-th write or sync, fill the device and flip bits.
+//!
+//! Clones share the device: a second handle reads what the first wrote, as a tool or a restarted process would. Each
+//! handle receives only its own completions. When a handle is dropped, its operations in flight may or may not take
+//! effect, as with a killed process.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -20,7 +22,7 @@ use super::disk::{
 
 const SECTOR_LEN: usize = 512;
 
-/// A simulated device with one folder.
+/// A simulated device with one directory.
 #[derive(Debug)]
 pub struct SimDisk {
     device: Arc<Mutex<Device>>,
@@ -37,21 +39,21 @@ impl Clone for SimDisk {
 
 impl Drop for SimDisk {
     fn drop(&mut self) {
-        // A test that failed while it held the lock is failing already.
+        // A poisoned lock means that the test has already failed.
         let Ok(mut device) = self.device.lock() else { return };
         let (own, others) = mem::take(&mut device.under_way).into_iter().partition(|under| under.handle == self.handle);
         device.under_way = others;
         let own: Vec<UnderWay> = own;
         for UnderWay { mut work, .. } in own {
             if draw(&mut device.random).is_multiple_of(2) {
-                // Nobody is left to be told how it ended.
+                // The handle is gone, so the result has no receiver.
                 let _ = device.perform(&mut work);
             }
         }
     }
 }
 
-/// An operation that was handed over.
+/// An operation that was submitted.
 #[derive(Debug)]
 struct UnderWay {
     handle: u64,
@@ -63,7 +65,7 @@ struct UnderWay {
 enum Work {
     File(FileId, Operation),
     Remove(String),
-    /// So many changes that were complete when it was handed over, and no later ones.
+    /// Syncs only this many directory changes: those that were complete at submission.
     SyncNames(u64),
 }
 
@@ -75,29 +77,29 @@ struct Device {
     names: BTreeMap<String, u64>,
     /// Names as they were when the directory was last synced.
     names_synced: BTreeMap<String, u64>,
-    /// Changes of names since then, in order.
+    /// Directory changes since the last sync, in order.
     name_changes: Vec<NameChange>,
-    /// How many there were before these.
+    /// Number of directory changes before those in `name_changes`.
     name_changes_synced: u64,
     open: BTreeMap<u32, (u64, String)>,
     next_inode: u64,
     next_file: u32,
     handles: u64,
     under_way: Vec<UnderWay>,
-    /// Whether a durable write is complete when it was handed over.
+    /// Whether durable writes complete within `submit`.
     writes_at_once: bool,
-    /// What was completed so, by handle, and is not yet collected.
+    /// Uncollected completions of such writes, with their handles.
     finished: Vec<(u64, Completion)>,
-    /// Writes that were under way when the power was cut: inode, offset, bytes.
+    /// Writes that were in flight when the power was cut: inode, offset, bytes.
     interrupted: Vec<(u64, u64, Vec<u8>)>,
     /// Operations so far, for [`SimDisk::cut_power_after`].
     operations: u64,
     history: Vec<String>,
     cut_after: Option<u64>,
     capacity: Option<u64>,
-    /// What is written over needs room, too.
+    /// Overwriting data needs free space too.
     copies_on_write: bool,
-    /// There is no room for another name.
+    /// Renames fail for lack of space.
     names_full: bool,
     writes: u64,
     syncs: u64,
@@ -132,13 +134,13 @@ impl NameChange {
 
 #[derive(Clone, Debug, Default)]
 struct Inode {
-    /// As a running process reads it.
+    /// The contents that a running process reads.
     bytes: Vec<u8>,
-    /// As it is on the medium for certain.
+    /// The contents known to be durable.
     synced: Vec<u8>,
     /// Sector numbers that differ, or may differ, from the medium.
     dirty: BTreeMap<usize, ()>,
-    /// Everything before this was written since the file was made or found, if only with zeros, or may have been.
+    /// Bytes before this offset may have been written, even if only with zeros, since the file was created or loaded.
     written: usize,
 }
 
@@ -155,7 +157,7 @@ impl Inode {
         }
     }
 
-    /// Whether something was written there, and not only reserved.
+    /// Whether the range was written, not just preallocated.
     fn holds(&self, offset: usize, len: usize) -> bool {
         let there = self.bytes.get(offset..).unwrap_or_default();
         offset < self.written || there.iter().take(len).any(|byte| *byte != 0)
@@ -173,7 +175,7 @@ impl Inode {
         self.dirty.clear();
     }
 
-    /// The bytes after a power cut.
+    /// The bytes after a power failure.
     fn after_cut(&self, random: &mut u64) -> Vec<u8> {
         let mut bytes = self.synced.clone();
         // All, none or some of the sectors: the extremes are as likely as the rest.
@@ -197,7 +199,7 @@ impl Inode {
     }
 }
 
-/// The next number of a xorshift sequence: enough for choosing sectors, and the same everywhere.
+/// The next xorshift number. It is random enough for choosing sectors, and identical on all platforms.
 fn draw(state: &mut u64) -> u64 {
     *state ^= *state << 13;
     *state ^= *state >> 7;
@@ -243,17 +245,17 @@ impl SimDisk {
         device.names.iter().map(|(name, inode)| (name.clone(), device.inodes[inode].bytes.clone())).collect()
     }
 
-    /// How many operations were made.
+    /// Number of operations so far.
     pub fn operations(&self) -> u64 {
         self.device().operations
     }
 
-    /// What the operations were, one line each.
+    /// A trace of the operations, one line each.
     pub fn history(&self) -> Vec<String> {
         self.device().history.clone()
     }
 
-    /// Freezes the disk once `operations` were made in all: every later one fails and changes nothing.
+    /// Freezes the disk after a total of `operations`. Every later operation fails and changes nothing.
     pub fn cut_power_after(&self, operations: u64) {
         self.device().cut_after = Some(operations);
     }
@@ -263,7 +265,7 @@ impl SimDisk {
         self.device().is_cut()
     }
 
-    /// The disk after a power cut now. Different seeds give different outcomes for what was not synced.
+    /// The disk after a power failure now. Different seeds give different outcomes for what was not synced.
     pub fn crash_image(&self, seed: u64) -> Self {
         let device = self.device();
         let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
@@ -274,7 +276,7 @@ impl SimDisk {
                 inode.write(*offset as usize, bytes);
             }
         }
-        // Writes that were handed over and not yet done may be on the medium as well.
+        // Writes that were submitted and not yet done may be on the medium as well.
         for UnderWay { work, .. } in &device.under_way {
             if let Work::File(file, Operation::Write { offset, block, .. }) = work
                 && let Some((inode, _)) = device.open.get(&file.0)
@@ -283,7 +285,7 @@ impl SimDisk {
                 inode.write(*offset as usize, block.bytes());
             }
         }
-        // Changes of names reach the medium in any order and number, except that one file's own stay in order.
+        // Any subset of the unsynced directory changes survives. The survivors apply in their original order.
         let mut names = device.names_synced.clone();
         for change in &device.name_changes {
             if draw(&mut random).is_multiple_of(2) {
@@ -298,33 +300,33 @@ impl SimDisk {
         Self::with_files(files.collect::<Vec<_>>())
     }
 
-    /// The disk after the process was killed, with the power on: everything that was written is there.
+    /// The disk after the process was killed without a power failure. All written data survives.
     pub fn restart(&self) -> Self {
         Self::with_files(self.files())
     }
 
-    /// From now on there is room for this many bytes in all; `None`: as many as there is memory.
+    /// Sets the total capacity in bytes. `None` means unlimited.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         self.device().capacity = capacity;
     }
 
-    /// From now on what was written before needs room to be written over, as on btrfs. A write that finds too little leaves a part of
-    /// what it was to write.
+    /// Sets whether overwriting needs free space, as on btrfs. A write that runs out of space leaves partial data.
     pub fn set_copies_on_write(&self, copies_on_write: bool) {
         self.device().copies_on_write = copies_on_write;
     }
 
-    /// From now on a file can get no other name for want of room, or can again.
+    /// Sets whether renames fail for lack of space.
     pub fn set_names_full(&self, names_full: bool) {
         self.device().names_full = names_full;
     }
 
-    /// From now on a durable write is complete when `submit` returns, as short ones are where `rt` makes them by calls; or is not again.
+    /// Sets whether durable writes complete within `submit`, like the short writes that `rt` makes with blocking system
+    /// calls.
     pub fn set_writes_at_once(&self, writes_at_once: bool) {
         self.device().writes_at_once = writes_at_once;
     }
 
-    /// Bytes that the files take.
+    /// Total bytes of all files.
     pub fn used(&self) -> u64 {
         self.device().used()
     }
@@ -347,7 +349,7 @@ impl SimDisk {
         (device.writes, device.syncs)
     }
 
-    /// Changes a file behind everybody's back, durably: for damage.
+    /// Durably modifies a file outside the `Disk` interface, to inject corruption.
     ///
     /// # Panics
     /// If there is no such file.
@@ -360,7 +362,7 @@ impl SimDisk {
         inode.dirty.clear();
     }
 
-    /// Removes a file behind everybody's back, durably.
+    /// Durably removes a file outside the `Disk` interface.
     pub fn lose(&self, name: &str) {
         let mut device = self.device();
         device.names.remove(name);
@@ -434,12 +436,12 @@ impl Device {
         Ok(())
     }
 
-    /// How many changes of names there have been.
+    /// Total number of directory changes so far.
     fn name_changes_made(&self) -> u64 {
         self.name_changes_synced + self.name_changes.len() as u64
     }
 
-    /// Makes so many changes of names durable.
+    /// Makes the first `through` directory changes durable.
     fn sync_names(&mut self, through: u64) -> Result<(), DiskError> {
         self.begin("sync-directory", "", 0)?;
         self.syncs += 1;
@@ -460,7 +462,7 @@ impl Device {
             Operation::Write { offset, block, durable } => {
                 let begun = self.begin(if *durable { "write-durable" } else { "write" }, &name, *offset);
                 if begun.is_err() {
-                    // It was handed over while the power was on.
+                    // It was submitted while the power was on.
                     self.interrupted.push((inode, *offset, block.bytes().to_vec()));
                 }
                 begun?;
@@ -654,7 +656,7 @@ impl Disk for SimDisk {
         if !block || own == 0 {
             return Ok(());
         }
-        // One at a time, in an order of the device's own.
+        // Complete one operation at a time, in random order.
         let nth = (draw(&mut device.random) % own) as usize;
         let index = device.under_way.iter().enumerate().filter(|(_, under)| under.handle == self.handle).nth(nth);
         let index = index.map_or(0, |(index, _)| index);

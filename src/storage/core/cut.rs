@@ -1,13 +1,15 @@
-//! The two operations that take something away from the log: a cut behind a record, and a snapshot that replaces everything.
+//! The two operations that discard log records: truncation, and installing a snapshot that replaces the whole state.
 //!
-//! Both end with one rename. A segment that says from where the log goes on (see [`crate::storage::log::format`]) is written
-//! under [`NEW_NAME`], made durable, and renamed to the number behind the last segment's. Before that rename is durable the
-//! folder holds the whole old log, behind it the whole new one; what the new one has made void is passed over by recovery
-//! and only then removed. Nothing that was acknowledged is ever written over.
+//! Both commit with one rename. A new segment records where the log continues (see [`crate::storage::log::format`]). It
+//! is written as [`NEW_NAME`], synced, and renamed to the next sequence number. The directory holds the whole old log
+//! until that rename is durable, and the whole new log afterwards. Recovery skips the obsolete files, which are removed
+//! only after the rename. Acknowledged data is never overwritten.
 //!
-//! What has to be so before the rename: for a cut, no snapshot is left that is newer than the cut, since it would bring back
-//! what was cut; and an older one (or the beginning of the log) must hold what lies before. For a replaced log, its snapshot
-//! is durable, under a name of its own ([`installed_name`]) that harms the old log's snapshots as little as they harm it.
+//! Preconditions of the rename:
+//! - Truncation: no snapshot is newer than the truncation point, because it would restore the discarded records. An
+//!   older snapshot, or the start of the log, covers the history before that point.
+//! - Installation: the snapshot is durable under a separate name ([`installed_name`]), so that it cannot conflict with
+//!   the old log's snapshots.
 
 use std::mem;
 
@@ -28,29 +30,29 @@ use crate::storage::log::{BatchBuilder, LogIndex, LogTail, Replay};
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::snapshot::format::{installed_name, snapshot_name, snapshot_zxid};
 
-/// What a cut would do.
+/// The result of planning a truncation.
 pub(super) enum Plan {
-    /// It can be done: [`Cut::perform`].
+    /// Truncation is possible: call [`Cut::perform`].
     Cut(Cut),
-    /// Nothing lies behind the place.
+    /// No record follows the truncation point.
     Nothing,
-    /// What lies before the place is not here.
+    /// The history before the truncation point is not available.
     Impossible(StorageError),
 }
 
-/// A cut that can be done.
+/// A validated truncation.
 pub(super) struct Cut {
     to: Zxid,
     log_id: u64,
-    /// Of the segment with which the log goes on.
+    /// Sequence number of the segment in which the log continues.
     sequence: u64,
     kept: Kept,
 }
 
-/// Finds out what it takes to cut the log of a folder behind the last record whose zxid is not above `to`. Changes nothing.
+/// Plans to truncate the log after the last record whose zxid is at most `to`. Does not modify the disk.
 ///
 /// # Errors
-/// As the disk's, and if the log is not what was written.
+/// If a disk operation fails or the log is corrupted.
 pub(super) fn plan(disk: &mut dyn Disk, to: Zxid) -> Result<Plan, StorageError> {
     let index = LogIndex::read(disk)?;
     let Some(last) = index.segments.last() else { return Ok(Plan::Nothing) };
@@ -68,10 +70,10 @@ pub(super) fn plan(disk: &mut dyn Disk, to: Zxid) -> Result<Plan, StorageError> 
 }
 
 impl Cut {
-    /// Cuts. Nothing is under way on any file, and all of the log is durable.
+    /// Truncates the log. No I/O may be in flight, and the whole log must be durable.
     ///
     /// # Errors
-    /// As the disk's. The log is then either cut or as before.
+    /// If a disk operation fails. The log is then either truncated or unchanged.
     pub(super) fn perform(self, disk: &mut dyn Disk, options: &Options) -> Result<LogTail, StorageError> {
         let Self { to, log_id, sequence, kept: Kept { link, records } } = self;
         let mut newer: Vec<String> = Vec::new();
@@ -84,7 +86,7 @@ impl Cut {
         }
         begin_segment(disk, sequence, options, log_id, link, records)?;
         disk.sync_directory()?;
-        // From here on the log is cut.
+        // Commit point: the truncation is durable.
         for entry in disk.list()? {
             if segment_sequence(&entry.name).is_some_and(|other| other > link.sequence && other != sequence) {
                 remove(disk, &entry.name)?;
@@ -97,12 +99,11 @@ impl Cut {
     }
 }
 
-/// Begins the log `log_id` behind the snapshot of `zxid`, which is durable under its [`installed_name`], and makes everything
-/// before void. Nothing is under way on any file.
+/// Starts the log `log_id` after the snapshot of `zxid` and makes all earlier files obsolete. The snapshot must be
+/// durable under its [`installed_name`], and no I/O may be in flight.
 ///
 /// # Errors
-/// As the disk's. The folder then holds either all that was before, or the snapshot and the new log, with which the next start
-/// goes on.
+/// If a disk operation fails. The next start then finds either the whole old state, or the snapshot and the new log.
 pub(super) fn replace(
     disk: &mut dyn Disk,
     zxid: Zxid,
@@ -110,21 +111,21 @@ pub(super) fn replace(
     options: &Options,
 ) -> Result<Replaced, StorageError> {
     let last = disk.list()?.iter().filter_map(|entry| segment_sequence(&entry.name)).max();
-    // A number above 1 tells a log that replaced another from one that began in an empty folder.
+    // A sequence number above 1 distinguishes a replacement log from one that started in an empty directory.
     let sequence = last.unwrap_or(0).max(1) + 1;
     match begin_segment(disk, sequence, options, log_id, Position::start(log_id, zxid), None) {
         Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Replaced::NoRoom(error)),
         begun => begun?,
     }
-    // From here on only the snapshot and the new log count: without room for what follows (a directory may need some) there is no
-    // way back.
+    // From here on only the snapshot and the new log are valid. There is no rollback if the next steps run out of
+    // space, which even directory updates can.
     disk.sync_directory()?;
     let is_void =
         |name: &str| snapshot_zxid(name).is_some() || segment_sequence(name).is_some_and(|other| other != sequence);
     let void: Vec<_> = disk.list()?.into_iter().filter(|entry| is_void(&entry.name)).collect();
     set_aside(disk, &void, Some(log_id))?;
     remove(disk, MARKER_NAME)?;
-    // Only now: a snapshot of the old log may have had its name.
+    // Rename last, because a snapshot of the old log may have had the same name.
     disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
     disk.sync_directory()?;
     let index = LogIndex::read(disk)?;
@@ -132,19 +133,19 @@ pub(super) fn replace(
     Ok(Replaced::By(Box::new(finish(disk, replay)?)))
 }
 
-/// What came of replacing a log.
+/// The result of replacing a log.
 pub(super) enum Replaced {
     /// The new log.
     By(Box<LogTail>),
-    /// There was no room for it, and all is as before.
+    /// The disk is full. The old log is unchanged.
     NoRoom(DiskError),
 }
 
-/// Begins a new segment behind the snapshot from which recovery came, because the segments of the folder end before it (see
-/// [`LogTail::behind_snapshot`]). Those are void from then on.
+/// Starts a new segment after the recovered snapshot, because the existing segments end before it (see
+/// [`LogTail::behind_snapshot`]). This makes those segments obsolete.
 ///
 /// # Errors
-/// As the disk's. The folder is then as before, or the new segment is there.
+/// If a disk operation fails. The directory is then either unchanged or contains the new segment.
 pub(super) fn begin_behind_snapshot(
     disk: &mut dyn Disk,
     old: &LogTail,
@@ -152,7 +153,7 @@ pub(super) fn begin_behind_snapshot(
 ) -> Result<LogTail, StorageError> {
     let Position { zxid, .. } = old.end;
     let log_id = old.log_id.expect("a log that ends before a snapshot has a segment");
-    // It may be a fresh copy. Nothing else holds what the old segments do not.
+    // The snapshot may be a fresh, unsynced copy. Only it holds the transactions that the old segments lack.
     let snapshot = disk.open(&snapshot_name(zxid))?;
     let synced = super::sync_now(disk, snapshot);
     disk.close(snapshot);
@@ -177,14 +178,14 @@ fn finish(disk: &mut dyn Disk, mut replay: Replay<'_>) -> Result<LogTail, Storag
     replay.finish(disk)
 }
 
-/// Why what lies before `to` cannot be had from this folder; nothing if it can.
+/// Returns the reason why the state at `to` cannot be rebuilt from this directory, or `None` if it can.
 fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Option<StorageError>, StorageError> {
     let reach = index.reaches_back_to().unwrap_or(Zxid::ZERO);
     let mut problem = None;
     let mut older: Vec<Zxid> = disk.list()?.iter().filter_map(|entry| snapshot_zxid(&entry.name)).collect();
     older.retain(|zxid| (reach..=to).contains(zxid));
     older.sort_unstable();
-    // The newest first: it is the one that recovery will take.
+    // Newest first, as in recovery.
     for zxid in older.into_iter().rev() {
         match check_snapshot(disk, zxid) {
             Ok(()) => return Ok(None),
@@ -203,7 +204,7 @@ fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Opt
     Ok(Some(problem.unwrap_or_else(missing)))
 }
 
-/// Reads a snapshot to its end.
+/// Verifies a snapshot by reading all of it.
 fn check_snapshot(disk: &mut dyn Disk, zxid: Zxid) -> Result<(), StorageError> {
     let mut reader = SnapshotReader::open(disk, zxid)?;
     let result = loop {
@@ -217,11 +218,11 @@ fn check_snapshot(disk: &mut dyn Disk, zxid: Zxid) -> Result<(), StorageError> {
     result
 }
 
-/// What stays of the log.
+/// The part of the log that survives a truncation.
 struct Kept {
-    /// Where the old segments are left: between two frames.
+    /// The frame boundary at which the log leaves the old segments.
     link: Position,
-    /// The records behind it that stay, of a frame of which others go.
+    /// The surviving records after `link`, if the truncation point is inside a frame.
     records: Option<BatchBuilder>,
 }
 
@@ -245,7 +246,7 @@ fn keep(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) -> Result<
             }
         };
         if frame.header.zxid_last > to {
-            // If nothing of the segment stays, it is left as if it had never been begun.
+            // If no whole frame of the segment survives, link to the previous segment instead.
             let is_first = link.offset == SEGMENT_HEADER_LEN as u64;
             let records = front_of(&frame, to);
             let link = if is_first { header.previous } else { link };
@@ -259,15 +260,15 @@ fn unreachable_before(index: &LogIndex, to: Zxid) -> ! {
     panic!("cannot truncate after {to}: the log starts after {:?}, despite an earlier check", index.reaches_back_to())
 }
 
-/// The records up to `to`; nothing if there are none.
+/// The records up to and including `to`, or `None` if there are none.
 fn front_of(frame: &Frame<'_>, to: Zxid) -> Option<BatchBuilder> {
     let mut front = BatchBuilder::new();
     frame.records().take_while(|record| record.zxid <= to).for_each(|record| front.push(record.zxid, record.payload));
     (!front.is_empty()).then_some(front)
 }
 
-/// Makes a segment that continues `link` with these records or none, and puts it in its place in one step, which the next sync of
-/// the folder makes durable. Without room for it nothing has changed.
+/// Writes a segment that continues from `link` with `records`, if any, and renames it into place atomically. The next
+/// directory sync makes the rename durable. If the disk is full, the log is unchanged.
 fn begin_segment(
     disk: &mut dyn Disk,
     sequence: u64,
@@ -283,14 +284,15 @@ fn begin_segment(
         None => base_frame(log_id, before),
     };
     let name = segment_name(sequence);
-    // The segment that was prepared for this number makes room for it. A power cut may leave either, or none, and half of the new one.
+    // Remove the segment preallocated under this number to free space. A power failure may leave either file, neither,
+    // or a partial new one.
     remove(disk, &name)?;
     remove(disk, NEW_NAME)?;
     disk.sync_directory()?;
     let needed = (SEGMENT_HEADER_LEN + frame.len()) as u64;
     let mut len = options.segment_len_within(disk.free_bytes()).max(needed);
     let file = match disk.create(NEW_NAME, len) {
-        // A short segment is better than none: the log goes on in the next, once there is room for it.
+        // Fall back to a minimal segment. The log continues in the next one once there is space.
         Err(DiskError::Full { .. }) => {
             len = needed;
             disk.create(NEW_NAME, len)?
@@ -315,7 +317,7 @@ fn write_now(disk: &mut dyn Disk, file: FileId, block: BlockBuf) -> Result<(), D
     super::perform_now(disk, file, Operation::Write { offset: 0, block, durable: true })
 }
 
-/// Removes a file if it is there.
+/// Removes a file if it exists.
 fn remove(disk: &mut dyn Disk, name: &str) -> Result<(), DiskError> {
     match disk.remove(name) {
         Ok(()) | Err(DiskError::NotFound { .. }) => Ok(()),
@@ -324,7 +326,7 @@ fn remove(disk: &mut dyn Disk, name: &str) -> Result<(), DiskError> {
 }
 
 impl LogCore {
-    /// Cuts the log, goes on behind the cut, and tells.
+    /// Truncates the log, reopens it and reports the result.
     pub(super) fn do_truncate(&mut self, disk: &mut dyn Disk, to: Zxid) -> Result<(), StorageError> {
         self.give_up_snapshot(disk)?;
         match plan(disk, to)? {
@@ -344,7 +346,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Begins the new log behind a snapshot that is durable under its [`installed_name`], and tells.
+    /// Starts a new log after a snapshot that is durable under its [`installed_name`], and reports the result.
     pub(super) fn do_replace(
         &mut self,
         disk: &mut dyn Disk,
@@ -354,7 +356,8 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.let_go(disk)?;
         if is_foreign {
-            // What is here is worth more. Before the new log begins: a start after a power cut keeps what it finds void.
+            // The current state is more valuable than the one kept earlier. Drop the earlier one before the new log
+            // starts, so that a restart after a power failure keeps the newly obsolete files.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -369,7 +372,7 @@ impl LogCore {
                 Ok(())
             }
             Replaced::NoRoom(error) => {
-                // The old log is whole, and was only let go of.
+                // The old log is intact and only needs to be reopened.
                 remove(disk, &installed_name(zxid))?;
                 let index = LogIndex::read(disk)?;
                 let replay = index.replay(self.segments.last().map_or(self.end.zxid, |&(_, base)| base))?;
@@ -384,8 +387,8 @@ impl LogCore {
         }
     }
 
-    /// Closes all files, and removes the segment that was prepared ahead: its number and its room may be needed. Nothing is
-    /// under way.
+    /// Closes all files and removes the preallocated segment, whose number and space may be needed. No I/O may be in
+    /// flight.
     fn let_go(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let next = match mem::replace(&mut self.next, Next::Absent) {
             Next::Syncing(segment) | Next::Synced(segment) | Next::Ready(segment) => Some(segment),
@@ -400,7 +403,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Goes on with what [`Self::let_go`] left, or with what became of it, as if the folder had just been opened.
+    /// Reopens the directory at `tail` after [`Self::let_go`]. Pending commands and reports carry over.
     fn go_on(&mut self, disk: &mut dyn Disk, tail: &LogTail) -> Result<(), StorageError> {
         let fresh = Self::open(disk, self.options.clone(), tail, self.log_id)?;
         let old = mem::replace(self, fresh);
@@ -417,8 +420,8 @@ impl LogCore {
         Ok(())
     }
 
-    /// Costs and room count from the start again, for a caller who forgets what he gave before. Nothing of that is left: he
-    /// waits for the report behind which this is so.
+    /// Resets the cost and space accounting, as the caller does with its own. No earlier batch is pending, because the
+    /// caller waits for the report that announces the reset.
     fn count_anew(&mut self) {
         self.consumed = 0;
         self.room_told = (0, false);

@@ -1,4 +1,4 @@
-//! How batches become frames: merged, chained and handed to the disk, one at a time.
+//! Turns batches into frames: merges them, chains their CRCs and submits one frame at a time.
 
 use super::segments::ZEROS_PAY_BELOW;
 use super::{Append, LogCore, MERGE_LEN_MAX, Report, TOKEN_APPEND};
@@ -7,7 +7,7 @@ use crate::storage::log::Batch;
 use crate::storage::log::format::{FrameLayout, SEGMENT_HEADER_LEN, SegmentHeader};
 
 impl LogCore {
-    /// Whether a frame is on its way that was not before.
+    /// Returns whether a new frame was submitted.
     pub(super) fn submit_append(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.refused.is_some() {
             return self.append_again(disk);
@@ -17,7 +17,7 @@ impl LogCore {
         }
         let Some(front) = self.queue.front() else { return Ok(false) };
         let frame_len = front.frame_len().max(FrameLayout::of(MERGE_LEN_MAX).len);
-        // What waits for the records before it goes before those behind it.
+        // A control command runs after the records queued before it, and before those queued after it.
         let held = self.controls.front().is_some_and(|&(after, _)| self.end.zxid >= after);
         let rest = self.current.as_ref().map_or(0, |segment| segment.len - self.end.offset);
         if held || self.append.is_some() || self.zeros_in_the_way(frame_len) {
@@ -75,8 +75,8 @@ impl LogCore {
         Ok(true)
     }
 
-    /// The next frame's records: the first batch with those behind it as far as they fit, or as much of it as fits.
-    /// Nothing if not even one record does.
+    /// Takes the records of the next frame: as many batches as fit into `room`, or the part of the first batch that
+    /// fits. Returns `None` if not even one record fits.
     fn take_frame(&mut self, room: u64) -> Option<Batch> {
         let front = self.queue.front_mut()?;
         if front.frame_len() > room as usize {
@@ -86,7 +86,7 @@ impl LogCore {
         self.queue.pop_front()
     }
 
-    /// Does ahead what the next frame's turn would have to wait for, if the frame will stand behind the one before.
+    /// Merges and checksums the next frame in advance, if it fits into the current segment.
     fn prepare_frame(&mut self, room: u64) {
         if self.queue.front().is_some_and(|front| front.frame_len() <= room as usize) {
             self.merge_into_front(room);
@@ -94,7 +94,7 @@ impl LogCore {
         }
     }
 
-    /// Merges into the first batch, which fits into `room`, those behind it as far as they fit.
+    /// Merges as many following batches as fit into the first one, which must itself fit into `room`.
     fn merge_into_front(&mut self, room: u64) {
         while let (Some(front), Some(next)) = (self.queue.front(), self.queue.get(1)) {
             let merged = front.records_len() + next.records_len();
@@ -117,7 +117,7 @@ impl LogCore {
         if append.opening
             && let Some(segment) = &mut self.current
         {
-            // Without syncs it is not durably in use yet.
+            // Without `force_sync` the segment header is not durable yet.
             segment.opened = self.options.force_sync;
         }
         self.durable = append.after;

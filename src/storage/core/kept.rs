@@ -1,10 +1,10 @@
 //! Keeps the files that a leader's snapshot has replaced for a while, in case they are needed after all.
 //!
-//! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate folder without the suffix.
+//! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory without the suffix.
 //! Only one state is kept: the oldest, because later ones came from the leader, unless a later one is replaced by an unrelated history. It
 //! is removed when there are two later snapshots or the disk is full. A state that is too large is not kept at all.
 //!
-//! A power cut during the renaming leaves files with and without the suffix. The next start continues with those of the same log.
+//! A power failure during the renaming leaves files with and without the suffix. The next start continues with those of the same log.
 
 use super::LogCore;
 use crate::ids::Zxid;
@@ -24,12 +24,12 @@ const KEPT_BYTES_MAX: u64 = 16 << 30;
 /// Number of snapshots after the leader's until the kept state is removed.
 const LATER_SNAPSHOTS: usize = 2;
 
-/// Whether a file is kept of a state that was replaced.
+/// Whether the file belongs to a kept, replaced state.
 pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Keeps or removes files that are void, unless they are of the log that goes on, `own`: those are removed.
+/// Keeps or removes obsolete files. Files of the live log, `own`, are always removed.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
@@ -55,7 +55,7 @@ pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64
     Ok(())
 }
 
-/// Which log a file is of; nothing if it was never in use, or is damaged.
+/// The log id in a file's header, or `None` if the file was never used or is corrupted.
 fn log_of(disk: &mut dyn Disk, name: &str) -> Result<Option<u64>, StorageError> {
     let plain = name.strip_suffix(KEPT_SUFFIX).unwrap_or(name);
     let Some(zxid) = snapshot_zxid(plain) else {
@@ -69,19 +69,19 @@ fn log_of(disk: &mut dyn Disk, name: &str) -> Result<Option<u64>, StorageError> 
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) files: Vec<String>,
-    /// Snapshots that came behind the leader's.
+    /// Number of snapshots taken after the leader's.
     later: usize,
 }
 
 impl Kept {
-    /// What a start has found, beside these snapshots.
+    /// Restores the bookkeeping from the files and snapshots found at startup.
     pub(super) fn found(files: Vec<String>, snapshots: &[Zxid]) -> Self {
         Self { files, later: snapshots.len().saturating_sub(1) }
     }
 }
 
 impl LogCore {
-    /// Another snapshot is there.
+    /// Counts a new snapshot, and releases the kept state once there are enough.
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {
@@ -89,7 +89,7 @@ impl LogCore {
         }
     }
 
-    /// Removes what is kept at once, to keep another state in its place.
+    /// Removes the kept files immediately, so that another state can be kept instead.
     pub(super) fn drop_kept(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         for FileEntry { name, .. } in disk.list()?.into_iter().filter(|entry| is_kept(&entry.name)) {
             disk.remove(&name)?;

@@ -1,26 +1,28 @@
-//! The log core: the only one that writes to the data folder, as a state machine over a [`Disk`].
+//! The log core: a state machine over a [`Disk`], and the only writer of the data directory.
 //!
-//! It is told what to do with [`LogCore::handle`], works with [`LogCore::step`] and [`LogCore::complete`], and says what became of
-//! it through [`LogCore::poll_report`]. Its shell is a pinned thread that loops:
+//! It takes commands through [`LogCore::handle`], makes progress in [`LogCore::step`] and [`LogCore::complete`], and
+//! reports results through [`LogCore::poll_report`]. A pinned thread drives it in a loop:
 //!
 //! ```text
-//! take commands ──▶ handle ──▶ step (again while it says so) ──▶ disk.wait ──▶ complete ──▶ poll_report ──▶ out
+//! take commands ──▶ handle ──▶ step (again while it is true) ──▶ disk.wait ──▶ complete ──▶ poll_report ──▶ out
 //! ```
 //!
-//! Group commit has no timer: one frame is under way at a time, and what arrives meanwhile makes up the next, which is merged,
-//! chained and its sectors' CRCs taken while the disk is busy: a durable frame is followed by the next one at once. Beside the
-//! frame at most one background operation is under way: a new segment being reserved and written with zeros, a slice of
-//! a snapshot, a piece of what is purged, a marker. While the log is busy each frame lets one such slice pass, so that no append ever waits for more.
+//! Group commit needs no timer. One frame is in flight at a time, and the batches that arrive meanwhile form the next
+//! frame. That frame is merged and checksummed while the disk is busy, so it can follow immediately.
 //!
-//! Room is granted, not hoped for. [`Report::Room`] tells up to which total cost batches may be admitted, counted from the
-//! start; what was admitted has its blocks reserved on the device. So a full disk is known before a transaction is
-//! accepted, never after. If the device cannot give the next segment, the report says so, and every tick tries again.
+//! At most one background operation runs next to the frame: preallocating or zero-filling a segment, a snapshot slice,
+//! a purge step or a marker write. Under load each frame allows one such slice, so an append never waits for more than
+//! one.
 //!
-//! A failed write or sync is final: [`Report::Failed`] is the last word, and nothing is acknowledged behind it. What was
-//! under way may or may not be on the medium (a sync that failed once says nothing when it succeeds later), so the
-//! only way on is to start anew and read what is there.
+//! Disk space is reserved in advance. [`Report::Room`] gives the cumulative cost up to which batches may be admitted,
+//! and the blocks for them are already allocated. So a full disk is detected before a transaction is accepted. If the
+//! next segment cannot be allocated, the report says so, and every tick retries.
 //!
-//! Acknowledged blocks are never written again, which is why a torn write can only harm what nobody was told about.
+//! A failed write or sync is fatal: [`Report::Failed`] is the last report, and nothing is acknowledged after it. Data
+//! in flight may or may not be on the medium, and a successful retry of a failed sync proves nothing. The only safe
+//! action is to restart and recover.
+//!
+//! Acknowledged blocks are never rewritten, so a torn write can only damage unacknowledged data.
 
 mod cut;
 mod frames;
@@ -55,20 +57,20 @@ use super::snapshot::{SnapshotDone, SnapshotSource};
 use crate::ids::Zxid;
 use crate::time::Instant;
 
-/// Batches that collect behind a busy disk are merged up to this many bytes of records into one frame.
+/// Batches that queue up while the disk is busy are merged into frames of up to this many bytes of records.
 pub const MERGE_LEN_MAX: usize = 1 << 20;
-/// Most buffers that are kept for use again; more are freed.
+/// Maximum number of buffers kept for reuse.
 pub const SPARE_BUFFERS_MAX: usize = 8;
 /// Longer buffers are not kept.
 const SPARE_BUFFER_LEN_MAX: usize = MERGE_LEN_MAX * 2;
 
-/// Without a frame for so long, nobody waits for the device.
+/// The log counts as idle after this long without a frame.
 const IDLE: Duration = Duration::from_millis(100);
 
 const TOKEN_APPEND: u64 = 1;
 const TOKEN_BACKGROUND: u64 = 2;
 
-/// See the module's page.
+/// The state machine that writes the log and snapshots. See the module documentation.
 pub struct LogCore {
     options: Options,
     log_id: u64,
@@ -76,30 +78,30 @@ pub struct LogCore {
     queue: VecDeque<Batch>,
     append: Option<Append>,
     refused: Option<Refused>,
-    /// Reserved blocks were once refused for lack of room.
+    /// A write to preallocated blocks has failed for lack of space.
     copies_on_write: bool,
-    /// Behind everything that was submitted.
+    /// The end of the submitted frames.
     end: Position,
-    /// Behind everything that was reported as durable.
+    /// The end of the frames reported as durable.
     durable: Position,
-    /// Behind everything that survives a power cut: `durable`, unless it runs without `force_sync`.
+    /// The end of the frames that survive a power failure. Equals `durable` if `force_sync` is on.
     synced: Position,
     current: Option<Segment>,
     next: Next,
-    /// Frames are so short that writing zeros ahead of them is worth it.
+    /// Frames are short enough that zero-filling ahead of them pays off.
     zeros_pay: bool,
-    /// Segments that are full. They are closed when nothing is under way on them, synced first if they must be.
+    /// Full segments. They are synced if necessary, and closed once they have no I/O in flight.
     retired: Vec<Retired>,
     /// Segments in use, oldest first, with the zxid before their first record.
     segments: Vec<(u64, Zxid)>,
 
     background: Option<Background>,
-    /// How many slices may still pass before the next frame.
+    /// Number of background slices still allowed before the next frame.
     slices: u32,
-    /// Since the last frame was handed over, no other work has had its turn.
+    /// Background work has not had a turn since the last frame was submitted.
     is_turn_due: bool,
 
-    /// What the log has taken: the sum of costs, and records.
+    /// Total cost and number of records submitted to the log.
     consumed: u64,
     records: u64,
     room_told: (u64, bool),
@@ -111,28 +113,28 @@ pub struct LogCore {
     marker_exists: bool,
     marker_counter: u64,
     marked: Position,
-    /// A marker is due for the log through here, or further.
+    /// A marker that covers at least this zxid is due.
     mark_now: Option<Zxid>,
     appended_since_tick: bool,
-    /// It had nothing to do between the last two ticks.
+    /// The core was idle between the last two ticks.
     has_rested: bool,
 
-    /// What waits for everything that was appended before, and through which zxid that is.
+    /// Commands that wait for all earlier appends, each with the last zxid it waits for.
     controls: VecDeque<(Zxid, Control)>,
 
     snapshot_waiting: Option<Box<dyn SnapshotSource>>,
     snapshot: Option<SnapshotJob>,
     /// Bytes of the snapshot that the next frame waits for.
     owed: u64,
-    /// Zxids of the snapshots in the folder, rising.
+    /// Zxids of the snapshots in the directory, ascending.
     snapshots: Vec<Zxid>,
     purge: Purge,
     kept: Kept,
-    /// What time it is, if anybody tells.
+    /// The current time, if the caller supplies it.
     now: Option<Instant>,
-    /// When the last frame was handed over.
+    /// When the last frame was submitted.
     appended_at: Option<Instant>,
-    /// The same for the last background operation.
+    /// When the last background operation was submitted.
     background_at: Option<Instant>,
 
     reports: VecDeque<Report>,
@@ -142,49 +144,49 @@ pub struct LogCore {
     ended: bool,
 }
 
-/// A command that is carried out when nothing is under way.
+/// A command that runs only when no I/O is in flight.
 enum Control {
     Truncate { to: Zxid },
     SaveEpochs(EpochChange),
     Install { source: Box<dyn SnapshotSource>, log_id: u64 },
 }
 
-/// The frame under way.
+/// The frame in flight.
 struct Append {
-    /// Where it stands in its segment.
+    /// Byte offset in the segment.
     offset: u64,
     after: Position,
-    /// It opens its segment: the header block goes with it.
+    /// This is the first frame of its segment, so the write includes the header block.
     opening: bool,
 }
 
-/// The background operation under way.
+/// The background operation in flight.
 enum Background {
-    /// Zeros into a segment ahead of its use.
+    /// Zero-fills part of a segment before it is used.
     Zero {
         sequence: u64,
         start: u64,
         end: u64,
     },
-    /// The sync behind the last zeros.
+    /// The sync that ends zero-filling.
     ZeroSync {
         sequence: u64,
     },
     /// The sync that makes a new segment's length durable.
     Reserve,
-    /// A full segment that was written without syncs.
+    /// Syncs a full segment that was written without `force_sync`.
     RetiredSync,
-    /// The current segment, written without syncs, through this place.
+    /// Syncs the current segment, written without `force_sync`, through this position.
     LogSync(Position),
     Marker(Marker),
     SnapshotWrite,
     SnapshotSync,
     SnapshotRead,
-    /// The name of a snapshot that is complete.
+    /// Syncs the directory after a complete snapshot was renamed.
     Publish(SnapshotDone),
-    /// Those that are not needed any more have other names.
+    /// Syncs the directory after purged files were renamed.
     PurgeNames,
-    /// A piece of one goes.
+    /// Frees one piece of a purged file.
     PurgeCut {
         left: u64,
     },
@@ -193,67 +195,67 @@ enum Background {
 }
 
 impl LogCore {
-    /// Which log this is.
+    /// The random id of this log.
     pub fn log_id(&self) -> u64 {
         self.log_id
     }
 
-    /// Everything up to here was reported as durable.
+    /// The last zxid reported as durable.
     pub fn durable(&self) -> Zxid {
         self.durable.zxid
     }
 
-    /// What it was opened with, lengths checked.
+    /// The effective options, with lengths clamped to valid values.
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// Whether it has ended: closed or failed.
+    /// Whether the core has closed or failed.
     pub fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// Whether it had nothing to do between the last two ticks.
+    /// Whether the core was idle between the last two ticks.
     pub fn has_rested(&self) -> bool {
         self.has_rested
     }
 
-    /// Whether a snapshot is being written or waits.
+    /// Whether a snapshot is in progress or queued.
     pub fn is_snapshotting(&self) -> bool {
         self.snapshot.is_some() || self.snapshot_waiting.is_some()
     }
 
-    /// A buffer that was written before, for [`super::log::BatchBuilder::reuse`].
+    /// Takes the buffer of a completed write, for [`super::log::BatchBuilder::reuse`].
     pub fn take_spare_buffer(&mut self) -> Option<BlockBuf> {
         self.spare.pop()
     }
 
-    /// What time it is, for shells whose clients wait for the device: to be told before each step. Without, slices of snapshots and
-    /// pieces of what is purged follow each other at once.
+    /// Sets the current time, which paces background work. Call it before each step if clients wait for the device.
+    /// Without it, snapshot slices and purge steps run back to back.
     pub fn tell_time(&mut self, now: Instant) {
         self.now = Some(now);
     }
 
-    /// How long the device is to have rest before other work than appends goes on; none if there is no such work, or nobody tells
-    /// the time. To be asked when nothing is under way.
+    /// The remaining pause before background work continues. `None` if there is no such work or the caller supplies no
+    /// time. Call it when no I/O is in flight.
     pub fn rest(&self) -> Option<Duration> {
         let now = self.now?;
         match &self.snapshot {
             Some(job) => Some(self.rest_of_snapshot(job, now)),
-            // On a full disk somebody waits for what is purged, and it goes on at once.
+            // On a full disk, writes wait for the purge, so it does not pause.
             None if self.full => None,
             None => self.is_purging().then(|| self.purge.rest(now)),
         }
     }
 
-    /// Since when the disk works on an operation, if one is under way: the oldest. As [`Self::tell_time`] told.
+    /// When the oldest operation in flight was submitted, on the clock of [`Self::tell_time`].
     pub fn working_since(&self) -> Option<Instant> {
         let append = self.append.as_ref().and(self.appended_at);
         let background = self.background.as_ref().and(self.background_at);
         append.into_iter().chain(background).min()
     }
 
-    /// Whether a frame is under way.
+    /// Whether a frame is in flight.
     pub const fn is_appending(&self) -> bool {
         self.append.is_some()
     }
@@ -261,8 +263,7 @@ impl LogCore {
     /// Takes a command. Work begins with the next [`Self::step`].
     ///
     /// # Panics
-    /// If batches do not follow each other, a record is longer than the options allow, or something is appended behind
-    /// [`Command::Close`].
+    /// If batches are out of order, a record is longer than the options allow, or a batch follows [`Command::Close`].
     pub fn handle(&mut self, command: Command) {
         if self.ended {
             return;
@@ -302,7 +303,7 @@ impl LogCore {
         self.controls.push_back((last, control));
     }
 
-    /// Whether the log is to be cut or replaced.
+    /// Whether a truncation or snapshot installation is pending.
     fn is_rebuilding(&self) -> bool {
         let waits = |(_, control): &(Zxid, Control)| !matches!(control, Control::SaveEpochs(_));
         self.controls.iter().any(waits) || self.snapshot.as_ref().is_some_and(SnapshotJob::is_install)
@@ -317,25 +318,24 @@ impl LogCore {
         }
         self.zeros_pay |= idle;
         if idle {
-            // Megabytes, for a load that is over.
+            // These buffers hold megabytes that an idle log does not need.
             self.spare = Vec::new();
             self.zeros = None;
         }
         self.appended_since_tick = false;
     }
 
-    /// Nothing to append and nothing being appended.
+    /// Whether no batch is queued or being written.
     pub fn is_quiet(&self) -> bool {
         self.append.is_none() && self.refused.is_none() && self.queue.is_empty()
     }
 
-    /// Whether no frame came for so long that nobody waits for the device.
+    /// Whether the last frame is so old that no client is likely to wait for the device.
     fn is_idle(&self, now: Instant) -> bool {
         self.appended_at.is_none_or(|at| now.since(at) > IDLE)
     }
 
-    /// Hands to the disk what can be handed over. Whether to call it again before waiting: there is work that needs no
-    /// completion.
+    /// Submits the I/O that is ready. Returns `true` if more work needs no completion: call it again before waiting.
     pub fn step(&mut self, disk: &mut dyn Disk) -> bool {
         if self.ended {
             return false;
@@ -350,11 +350,11 @@ impl LogCore {
     }
 
     fn try_step(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        // Other work has its turn while a frame is on its way. One that was complete when `submit` returned has left it none: it comes
-        // before the next frame then, or a load that never ends would let no segment be prepared and no snapshot get on.
+        // Background work normally runs while a frame is in flight. If the frame completed within `submit`, run that
+        // work before the next frame. Otherwise sustained load would starve segment preallocation and snapshots.
         let is_turn_first = mem::take(&mut self.is_turn_due) && self.append.is_none();
         if !is_turn_first && self.submit_append(disk)? {
-            // It may be complete already, and somebody waits for it: only then come slices of other work.
+            // The frame may already be complete, and clients wait for it. Collect it before doing background work.
             self.report_room();
             return Ok(true);
         }
@@ -362,13 +362,13 @@ impl LogCore {
         if self.background.is_none() {
             again = self.do_background(disk)?;
         }
-        // A segment that became ready lets waiting batches go.
+        // A segment may have become ready, which unblocks queued batches.
         again |= self.submit_append(disk)?;
         self.report_room();
         Ok(again)
     }
 
-    /// Takes a finished operation back.
+    /// Processes a completed disk operation.
     pub fn complete(&mut self, completion: Completion) {
         let Completion { token, block, result, took } = completion;
         if self.ended {
@@ -381,7 +381,7 @@ impl LogCore {
         }
     }
 
-    /// The next thing to tell.
+    /// Takes the oldest pending report.
     pub fn poll_report(&mut self) -> Option<Report> {
         self.reports.pop_front()
     }
@@ -405,9 +405,9 @@ impl LogCore {
         }
     }
 
-    // --- room ---
+    // --- disk space ---
 
-    /// What can be appended for certain, and tells it if it has changed enough to matter.
+    /// Computes the guaranteed space for appends, and reports it if it changed significantly.
     fn report_room(&mut self) {
         let rest = self.current.as_ref().map(|segment| segment.len - self.end.offset);
         let ahead = match &self.next {
@@ -422,7 +422,7 @@ impl LogCore {
         };
         let admit_through = self.consumed + room;
         let (told, full_told) = self.room_told;
-        // Where segments are short, little room is enough for those that wait for it.
+        // With short segments, even a small increase can unblock waiting writes.
         let is_scarce = self.options.short_segments.is_some_and(|short| told < self.consumed + short.segment_len_min);
         let grown = admit_through >= told + self.options.segment_len / 16 || is_scarce && admit_through > told;
         let asked = mem::take(&mut self.tell_room);
@@ -436,7 +436,7 @@ impl LogCore {
 
     // --- background ---
 
-    /// Whether a slice of background work may go now: at once if the log is quiet, else one a frame.
+    /// Whether a background slice may run now: always if the log is quiet, otherwise one per frame.
     fn slice_allowed(&self) -> bool {
         self.slices > 0
             || self.refused.is_some()
@@ -474,7 +474,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Starts the most urgent background work. Whether there is more that needs no completion.
+    /// Starts the most urgent background work. Returns whether more work needs no completion.
     fn do_background(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if let Some(&(after, _)) = self.controls.front()
             && self.append.is_none()
@@ -491,12 +491,13 @@ impl LogCore {
         if self.closing || !self.slice_allowed() {
             return Ok(false);
         }
-        // A purge rests between its pieces: what comes behind it has most of the turns.
+        // A purge pauses between its steps, so lower-priority work still gets most turns.
         if self.do_purge(disk)? || self.zeros_pay && !self.waits_for_snapshot() && self.do_zero(disk)? {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // Such work waits for time to pass, which nothing completes. While a frame is on its way, its end will do.
+        // Paused work waits for time to pass, which produces no completion. If a frame is in flight, its completion
+        // triggers the next step.
         let is_resting = self.background.is_none()
             && self.is_quiet()
             && match &self.snapshot {
@@ -519,7 +520,7 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
-            // It is a witness only, and zeros only make appending faster.
+            // Neither is essential: the marker only helps to detect corruption, and zeros only speed up appends.
             Background::Marker(marker) if is_full => {
                 self.keep_buffer(block);
                 self.marked = marker.through;
@@ -548,7 +549,7 @@ impl LogCore {
         }
     }
 
-    /// Carries out the first of the controls. Whether there is more that needs no completion.
+    /// Runs the first control command. Returns whether more work needs no completion.
     fn do_control(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if self.sync_log(disk, self.durable.zxid)? {
             return Ok(false);
@@ -571,9 +572,9 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Makes the log durable, if it is not so through this zxid. Whether an operation was started for it.
+    /// Syncs the log unless it is already synced through this zxid. Returns whether an operation was started.
     ///
-    /// Not through its end: while the load goes on, that would never be reached.
+    /// The target is a fixed zxid, because under sustained load the sync would never catch up with the end of the log.
     fn sync_log(&mut self, disk: &mut dyn Disk, through: Zxid) -> Result<bool, DiskError> {
         if self.synced == self.durable || self.synced.zxid >= through {
             return Ok(false);
@@ -590,7 +591,7 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Writes a marker if one is due. Whether an operation was started.
+    /// Writes a marker if one is due. Returns whether an operation was started.
     fn do_marker(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         let Some(through) = self.mark_now else { return Ok(false) };
         if self.sync_log(disk, through)? {
@@ -608,7 +609,7 @@ impl LogCore {
                 } else {
                     match disk.create(MARKER_NAME, MARKER_LEN as u64) {
                         Ok(file) => file,
-                        // It is a witness only: without room the log goes on without it.
+                        // The marker only helps to detect corruption, so skip it on a full disk.
                         Err(DiskError::Full { .. }) => return Ok(false),
                         Err(error) => return Err(error),
                     }
@@ -644,7 +645,7 @@ impl LogCore {
         Ok(false)
     }
 
-    /// Closes all files; nothing is under way on them.
+    /// Closes all files. No I/O may be in flight on them.
     fn close_files(&mut self, disk: &mut dyn Disk) {
         let next = match mem::replace(&mut self.next, Next::Absent) {
             Next::Syncing(segment) | Next::Synced(segment) | Next::Ready(segment) => Some(segment),
@@ -657,11 +658,11 @@ impl LogCore {
         }
     }
 
-    /// Waits for what is under way and lets go of the folder, so that it can be opened anew. What was appended and is not yet
-    /// durable may or may not be found then.
+    /// Waits for I/O in flight and releases the directory, so that it can be reopened. Appended records that are not
+    /// yet durable may or may not be recovered.
     ///
     /// # Errors
-    /// As the disk's.
+    /// If a disk operation fails.
     pub(super) fn release(mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let mut done = Vec::new();
         while self.append.is_some() || self.background.is_some() {
@@ -677,12 +678,12 @@ impl LogCore {
     }
 }
 
-/// Syncs a file and waits for it; nothing else is under way.
+/// Syncs a file and waits for completion. No other I/O may be in flight.
 fn sync_now(disk: &mut dyn Disk, file: FileId) -> Result<(), DiskError> {
     perform_now(disk, file, Operation::Sync)
 }
 
-/// Does something and waits for it; nothing else is under way.
+/// Submits an operation and waits for completion. No other I/O may be in flight.
 pub(super) fn perform_now(disk: &mut dyn Disk, file: FileId, operation: Operation) -> Result<(), DiskError> {
     disk.submit(file, operation, TOKEN_BACKGROUND)?;
     let mut done = Vec::new();

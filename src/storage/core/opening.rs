@@ -1,4 +1,4 @@
-//! How the core takes over a folder: what recovery has read is made durable, what a crash left half-made goes.
+//! Opens a data directory for writing: syncs the recovered files and removes incomplete files left by a crash.
 
 use std::collections::VecDeque;
 
@@ -19,21 +19,21 @@ use crate::storage::snapshot::format::{
 };
 
 impl LogCore {
-    /// Takes over a folder in which recovery has found `tail` and nothing wrong. `log_id` names the log if it is to begin
-    /// now, and must be drawn at random then.
+    /// Takes over a directory after a successful recovery that returned `tail`. `log_id` is used only for a new log,
+    /// and must then be random.
     ///
-    /// Everything that recovery has read is durable when this returns, so that it may be served; half-made files of the
-    /// run before are gone.
+    /// On return, all recovered data is durable and may be served. Incomplete files of the previous run are removed.
     ///
     /// # Errors
-    /// As the disk's.
+    /// If a disk operation fails.
     pub fn open(disk: &mut dyn Disk, options: Options, tail: &LogTail, log_id: u64) -> Result<Self, StorageError> {
-        // The names that recovery has read may not be durable: what is void by them must not go before they are.
+        // The directory entries that recovery read may not be durable. Sync them before removing the files they make
+        // obsolete.
         disk.sync_directory()?;
         let options = options.checked();
         if tail.behind_snapshot.is_some() {
             if let Some(epochs) = tail.epochs_unsaved {
-                // Before the new segment: with it the next start would not see that anything was lost.
+                // Save first: once the new segment exists, the next start cannot detect that data was lost.
                 epochs::save(disk, epochs.into())?;
             }
             let tail = begin_behind_snapshot(disk, tail, &options)?;
@@ -51,7 +51,7 @@ impl LogCore {
         for entry in disk.list()? {
             let installed = installed_zxid(&entry.name);
             if installed.is_some() && installed == tail.installed {
-                // The power went between the new log and this snapshot's name.
+                // A crash came after the new log was created and before this snapshot was renamed.
                 continue;
             }
             let half_made = is_temporary(&entry.name)
@@ -65,10 +65,11 @@ impl LogCore {
             } else if tail.stale.contains(&entry.name) {
                 void.push(entry);
             } else if let Some(zxid) = damaged {
-                // It neither counts nor is needed. By its name the next start knows, too, which may have no reason to read it.
+                // The snapshot is not needed and must not count as retained. The new name tells the next start, which
+                // may never read the file.
                 match disk.rename(&entry.name, &damaged_name(zxid)) {
                     Ok(()) => leftovers.push(damaged_name(zxid)),
-                    // Not even for a name: then only this run knows.
+                    // No space even for a rename, so only this run knows about the corruption.
                     Err(DiskError::Full { .. }) => {}
                     Err(error) => return Err(error.into()),
                 }
@@ -82,14 +83,15 @@ impl LogCore {
         set_aside(disk, &void, tail.log_id)?;
         let kept = disk.list()?.into_iter().map(|entry| entry.name).filter(|name| is_kept(name)).collect();
         if let Some(zxid) = tail.installed {
-            // Only now: a void snapshot of the old log may have had its name.
+            // Rename last, because an obsolete snapshot of the old log may have had the same name.
             disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
             snapshots.push(zxid);
         }
         if let Some(epochs) = tail.epochs_unsaved {
             match epochs::save(disk, epochs.into()) {
                 Ok(()) => {}
-                // The next start comes to the same, if they are durable. The log may still have room for history of that epoch.
+                // The next start derives the same epochs if the existing files are durable. They must be, because the
+                // log may still have space for transactions of that epoch.
                 Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
                 Err(error) => return Err(error),
             }
@@ -106,8 +108,8 @@ impl LogCore {
                 disk.remove(&name)?;
             }
         }
-        // A killed process may leave bytes that were written but not yet synced; recovery has believed them. The segment
-        // before the last was synced when the last was opened, unless it ran without `force_sync`.
+        // A killed process may leave unsynced data that recovery has accepted. Without `force_sync`, this also applies
+        // to the second to last segment.
         let mut current = None;
         for &(sequence, _) in tail.segments.iter().rev().take(2) {
             let file = disk.open(&segment_name(sequence))?;

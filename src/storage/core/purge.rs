@@ -1,11 +1,16 @@
-//! What may be removed behind a snapshot, and how it goes: in pieces, beside everything else.
+//! Selects the files that a snapshot makes obsolete, and removes them incrementally in the background.
 //!
-//! To give up a file of a hundred megabytes at once takes a file system tens of milliseconds, and where it tells the device what is
-//! free (`discard`) the device, too, in which it does nothing else: every client waits so long. So first the names go, all
-//! together and durably, which is what the purge promises: a file under a name of its own means nothing to recovery, and what a crash
-//! leaves of it the next start removes. Then its blocks go back, some at a time, from the end, each time with a sync, as a
-//! journal would tell the device of all of them at once otherwise; and then the rest of it. Behind each piece the device has rest
-//! ([`REST`]) by the clock, as neither frames nor turns of the log core take the same time everywhere.
+//! Deleting a 100 MB file at once stalls the file system for tens of milliseconds. With `discard` it also stalls the
+//! device, and every client waits. So a purge has three steps:
+//!
+//! 1. Rename all files and sync the directory. This commits the purge: recovery ignores the renamed files, and the next
+//!    start removes any that a crash leaves.
+//! 2. Free each file's blocks piece by piece from the end. Sync after each piece, or the journal would discard them all
+//!    at once.
+//! 3. Remove the rest of the file.
+//!
+//! A pause ([`REST`]) follows each piece. It is measured in time, because the duration of frames and steps varies
+//! between machines.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,55 +23,55 @@ use crate::storage::log::format::{segment_name, segment_sequence};
 use crate::storage::snapshot::format::{is_damaged, snapshot_name, snapshot_zxid};
 use crate::time::Instant;
 
-/// So much of a file goes at a time, or as much as was written since, if that is more: the folder must not grow for ever.
+/// Bytes freed per step. If more was written meanwhile, that amount is freed, so that disk usage stays bounded.
 const CUT_LEN: u64 = 1 << 20;
-/// But never more than this.
+/// Maximum bytes freed per step.
 const CUT_LEN_MAX: u64 = 8 << 20;
-/// So long the device does not hear of it between two pieces: each is half a dozen operations of its own.
+/// The pause between two steps. Each step costs the device about six operations.
 const REST: Duration = Duration::from_millis(40);
-/// And so long when more than a piece was written meanwhile.
+/// The shorter pause if more than one piece was written meanwhile.
 const REST_BEHIND: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
 
-/// Whether a file has been purged, and is only to be removed.
+/// Whether a file has been purged and only awaits removal.
 pub(super) fn is_purged(name: &str) -> bool {
     let is_ours =
         |name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some() || is_damaged(name) || is_kept(name);
     name.strip_suffix(SUFFIX).is_some_and(is_ours)
 }
 
-/// Files on their way out.
+/// The files being purged, by stage.
 #[derive(Default)]
 pub(super) struct Purge {
     /// The log after this zxid is still needed by another server.
     kept_after: Option<Zxid>,
     /// To be purged.
     chosen: Vec<String>,
-    /// Segments below a gap, left by a purge that was interrupted, and damaged snapshots. They go with the next one: there are as
-    /// many good snapshots as are wanted then, and whoever wanted to look at the others has had time.
+    /// Corrupted snapshots, and segments before a gap left by an interrupted purge. The next purge removes them. By
+    /// then enough valid snapshots exist, and the operator has had time to inspect these files.
     leftovers: Vec<String>,
     /// Renamed; the names are not durable yet.
     renamed: Vec<String>,
-    /// Their blocks go next.
+    /// Durably renamed; their blocks are freed next.
     dying: VecDeque<String>,
-    /// The first of them, and what is left of it.
+    /// The first file of `dying` and its remaining length.
     cutting: Option<(FileId, u64)>,
-    /// A piece went, and is to be synced.
+    /// A piece was freed and needs a sync.
     is_cut: bool,
-    /// Since when the device has rest.
+    /// When the current pause started.
     rests_since: Option<Instant>,
-    /// What was written in the meantime, less what went.
+    /// Bytes written during the purge, minus bytes freed.
     written: u64,
 }
 
 impl Purge {
-    /// A start that has found these leftovers.
+    /// The initial state, with the leftovers found at startup.
     pub(super) fn behind(leftovers: Vec<String>) -> Self {
         Self { leftovers, ..Self::default() }
     }
 
-    /// These go, too.
+    /// Moves `files` into the purge queue.
     pub(super) fn choose(&mut self, files: &mut Vec<String>) {
         self.chosen.append(files);
     }
@@ -75,12 +80,12 @@ impl Purge {
         self.kept_after = zxid;
     }
 
-    /// So much was written, to the log or to a snapshot.
+    /// Counts bytes written to the log or to a snapshot.
     pub(super) fn count_written(&mut self, len: usize) {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
     }
 
-    /// How long the device is still to have rest.
+    /// The remaining pause.
     pub(super) fn rest(&self, now: Instant) -> Duration {
         let rest = if self.written > CUT_LEN { REST_BEHIND } else { REST };
         self.rests_since.map_or(rest, |since| rest.saturating_sub(now.since(since)))
@@ -88,10 +93,10 @@ impl Purge {
 }
 
 impl LogCore {
-    /// Snapshots beyond those retained, and the segments that none of those retained needs (ZooKeeper's PurgeTxnLog).
+    /// Selects surplus snapshots and the segments that no retained snapshot needs, like Apache's `PurgeTxnLog`.
     ///
-    /// With fewer snapshots than are to be retained, the beginning of the log counts as one of them: then it stays whole,
-    /// so that there is always more than one way back.
+    /// With too few snapshots, the start of the log counts as one. The whole log is then kept, so that recovery has a
+    /// fallback.
     pub(super) fn choose_purge(&mut self) {
         let retained = self.options.snapshots_retained;
         if retained == 0 || self.snapshots.len() < retained {
@@ -104,7 +109,7 @@ impl LogCore {
         self.choose_segments();
     }
 
-    /// The disk is full: what was only kept for other servers goes.
+    /// Purges the segments kept only for other servers. Called when the disk is full.
     pub(super) fn purge_kept(&mut self) {
         let retained = self.options.snapshots_retained;
         if self.purge.kept_after.take().is_some() && retained > 0 && self.snapshots.len() >= retained {
@@ -112,12 +117,12 @@ impl LogCore {
         }
     }
 
-    /// Segments that neither the oldest snapshot nor, within bounds, another server needs.
+    /// Selects the segments that neither the oldest snapshot nor, up to a size limit, another server needs.
     fn choose_segments(&mut self) {
         let oldest = self.snapshots[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
         let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
-        // A segment is needed unless the one behind it begins at or before the oldest snapshot.
+        // A segment is needed unless the next one starts at or before the oldest snapshot.
         let unneeded = self.segments.iter().skip(1).take_while(|(_, base)| *base <= oldest).count();
         for left in (0..unneeded).rev() {
             let [(sequence, _), (_, base), ..] = self.segments[..] else { break };
@@ -129,21 +134,21 @@ impl LogCore {
         }
     }
 
-    /// Whether files are on their way out: there is work even if nothing is asked for.
+    /// Whether a purge is in progress. The core then has work even without new commands.
     pub fn is_purging(&self) -> bool {
         let Purge { chosen, renamed, dying, .. } = &self.purge;
         !(chosen.is_empty() && renamed.is_empty() && dying.is_empty())
     }
 
-    /// The next step of it. Whether an operation was started.
+    /// Runs the next purge step. Returns whether an operation was started.
     pub(super) fn do_purge(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if !self.purge.chosen.is_empty() {
             for name in std::mem::take(&mut self.purge.chosen) {
                 match disk.rename(&name, &format!("{name}{SUFFIX}")) {
                     Ok(()) => {}
-                    // No room, not even for a name: there will be when it is gone.
+                    // No space even for a rename. Removing the file frees some.
                     Err(DiskError::Full { .. }) => disk.remove(&name)?,
-                    // An operator was faster.
+                    // An operator has already removed it.
                     Err(DiskError::NotFound { .. }) => continue,
                     Err(error) => return Err(error),
                 }
@@ -159,7 +164,7 @@ impl LogCore {
         }
         if let Some(now) = self.now {
             self.purge.rests_since.get_or_insert(now);
-            // On a full disk somebody waits for it.
+            // On a full disk, writes wait for the purge, so it does not pause.
             if !self.purge.rest(now).is_zero() && !self.full {
                 return Ok(false);
             }
@@ -190,14 +195,14 @@ impl LogCore {
         Ok(true)
     }
 
-    /// The names are gone for good.
+    /// Called when the renames are durable.
     pub(super) fn complete_purge_names(&mut self) {
         let files = std::mem::take(&mut self.purge.renamed);
         self.purge.dying.extend(files.iter().map(|name| format!("{name}{SUFFIX}")));
         self.reports.push_back(Report::Purged { files });
     }
 
-    /// What is left is shorter, as far as the file system can do that; if not, all of it goes at the end.
+    /// Records the remaining length. If the file system cannot free part of a file, the final removal frees all of it.
     pub(super) fn complete_purge_cut(&mut self, left: u64) {
         if let Some((_, len)) = &mut self.purge.cutting {
             (*len, self.purge.is_cut) = (left, true);
@@ -221,7 +226,7 @@ impl LogCore {
         }
     }
 
-    /// Whoever opens the folder next finds what is left.
+    /// The next open of the directory removes the remaining files.
     pub(super) fn stop_purging(&mut self, disk: &mut dyn Disk) {
         if let Some((file, _)) = self.purge.cutting.take() {
             disk.close(file);

@@ -1,11 +1,12 @@
-//! Retries a frame that the file system had no room for, although its blocks are reserved.
+//! Retries a frame whose write failed for lack of space although its blocks are preallocated.
 //!
-//! A copy-on-write file system (btrfs) writes blocks that were written before to a new place, and may have no room for that. Then the frame
-//! stays first in the queue, and the same bytes are written to the same place again until this succeeds. The frame was not acknowledged, so
-//! a failed write may leave what a power cut may leave: nothing, all of it, or a torn write.
+//! A copy-on-write file system (btrfs) needs new space to overwrite blocks, and may not have it. The frame then stays
+//! first in the queue, and the same write is retried until it succeeds. The frame was not acknowledged, so a failed
+//! write may leave the same as a power failure: nothing, the whole frame, or a torn write.
 //!
-//! First the prepared next segment is removed, which makes room for the admitted records. After that, new records are admitted only while a
-//! next segment exists, and no zeros are written ahead, because reserved blocks that were never written have their room.
+//! First the preallocated next segment is removed, which frees space for the admitted records. From then on, new
+//! records are admitted only while a next segment exists. Zero-filling stops, because space is guaranteed only for
+//! preallocated blocks that were never written.
 
 use std::mem;
 
@@ -14,31 +15,31 @@ use super::{Append, Background, LogCore, TOKEN_APPEND};
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::log::format::segment_name;
 
-/// See the file's page.
+/// A frame that waits for a retry.
 pub(super) struct Refused {
     append: Append,
     block: BlockBuf,
 }
 
 impl LogCore {
-    /// There was no room for the frame under way.
+    /// Handles an out-of-space error for the frame in flight.
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.refused = Some(Refused { append, block });
         self.copies_on_write = true;
         self.full = true;
         self.retry_full = false;
         self.tell_room = true;
-        // While it waits no segment is reserved, which would find out that the disk is full.
+        // A failed preallocation normally frees these files, but no segment is preallocated while the frame waits.
         self.give_up_kept();
         self.purge_kept();
     }
 
-    /// Whether a frame waits for room, so that [`super::Command::Tick`] has to retry it.
+    /// Whether a frame waits for space, so that [`super::Command::Tick`] has to retry it.
     pub const fn waits_for_room(&self) -> bool {
         self.refused.is_some() && self.background.is_none()
     }
 
-    /// Writes the refused frame again if there may be room now. Whether it is on its way.
+    /// Retries the refused frame if space may be available. Returns whether it was submitted.
     pub(super) fn append_again(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if !self.give_back_next(disk)? && !mem::take(&mut self.retry_full) {
             return Ok(false);
@@ -49,12 +50,12 @@ impl LogCore {
         disk.submit(file, operation, TOKEN_APPEND)?;
         self.append = Some(append);
         self.appended_at = self.now;
-        // For what is purged meanwhile, which may make room.
+        // Allow one purge step, which may free space.
         self.slices = 1;
         Ok(true)
     }
 
-    /// Removes the segment that was prepared ahead. Whether there was one.
+    /// Removes the preallocated next segment. Returns whether one was removed.
     pub(super) fn give_back_next(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         let is_in_use = matches!(
             self.background,
@@ -73,7 +74,8 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Closes although a frame or a batch waits for room, because neither was acknowledged.
+    /// When closing, drops a frame or batch that waits for space, because neither was acknowledged. Returns whether it
+    /// did.
     pub(super) fn may_close_refused(&mut self) -> bool {
         let waits = self.refused.is_some() || self.waits_for_segment();
         let ends = self.closing && !self.retry_full && self.background.is_none() && waits;

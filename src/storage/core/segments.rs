@@ -1,18 +1,18 @@
-//! Segments ahead of need: reserved, made durable as files, then written with zeros, so that appending to them changes no
-//! metadata.
+//! Prepares segments in advance: preallocates, syncs and zero-fills them, so that appends change no file metadata.
 //!
-//! A segment may be used as soon as its blocks are reserved and its name is durable; the zeros only make it faster
-//! (170 µs against 125 µs for a 4 KiB append here), so appends never wait for them. Zeros are written in slices ahead of
-//! the log's end and never where a frame stands or is under way.
+//! A segment is usable once its blocks are allocated and its name is durable. Zero-filling only speeds up appends
+//! (measured: 125 µs instead of 170 µs for 4 KiB), so they do not wait for it to finish. Zeros are written in slices
+//! ahead of the log's end, never over a frame that is written or in flight.
 //!
-//! What they save is the same for every frame, about 100 µs (`fio-profiles`), and what they cost is a second write of every
-//! byte, 500 µs for 1 MiB. So where frames are long, none are written until the log is idle again ([`ZEROS_PAY_BELOW`]).
+//! Zero-filling saves about 100 µs per frame of any size (`fio-profiles`). It writes every byte twice, which costs 500
+//! µs per MiB. So with long frames it stops until the log is idle again ([`ZEROS_PAY_BELOW`]).
 //!
-//! Where the disk has little room new segments are shorter ([`Options::with_short_segments`](super::Options::with_short_segments)). The log
-//! uses a small disk in smaller steps then, and a snapshot gives room back sooner.
+//! New segments are shorter if disk space is low
+//! ([`Options::with_short_segments`](super::Options::with_short_segments)). The log then grows in smaller steps, and a
+//! snapshot frees space sooner.
 //!
-//! While clients write, the next segment's zeros keep pace with the log ([`ZEROS_AHEAD`]). As fast as they can be written they would
-//! have the device to themselves for a third of a second, in which a sync took up to 24 ms.
+//! While clients write, zero-filling of the next segment is paced by the log ([`ZEROS_AHEAD`]). At full speed it
+//! saturated the device for a third of a second, during which a sync took up to 24 ms.
 
 use std::mem;
 
@@ -21,22 +21,23 @@ use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operati
 use crate::storage::log::Batch;
 use crate::storage::log::format::{FrameLayout, Position, SEGMENT_HEADER_LEN, segment_name};
 
-/// How many zeros are written at a time. A frame waits beside them, so they are few: with 1 MiB pipelined writes were 15 % slower.
+/// Bytes of zeros per write. It is small because it delays a concurrent frame: with 1 MiB, pipelined writes were 15 %
+/// slower.
 pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
-/// How far ahead of the log's end zeros begin: frames that come meanwhile need not wait for them.
+/// The gap between the log's end and the start of zero-filling, so that new frames need not wait for it.
 const ZERO_MARGIN: u64 = 4 << 20;
 
-/// While clients write, so many zeros are written into the next segment for each byte that the log has taken of this one: all are
-/// there well before they are needed.
+/// While clients write: bytes zero-filled in the next segment per byte used in the current one. The next segment is
+/// then ready well before it is needed.
 const ZEROS_AHEAD: u64 = 2;
 
-/// From frames of this length on, to write zeros ahead takes longer than it saves.
+/// For frames of at least this length, zero-filling costs more time than it saves.
 pub(super) const ZEROS_PAY_BELOW: usize = 256 << 10;
 
 /// The shortest segment with which a log begins on a full disk.
 const FIRST_SEGMENT_LEN_MIN: u64 = 256 << 10;
 
-/// The length of the shortest segment that takes each record of this batch.
+/// The minimum segment length that fits the longest record of this batch.
 fn segment_len_for(batch: &Batch) -> u64 {
     (SEGMENT_HEADER_LEN + FrameLayout::of(batch.record_len_max()).len) as u64
 }
@@ -50,17 +51,17 @@ pub(super) struct Segment {
     zeroed: u64,
     /// The zeros were synced, or none are to be written.
     settled: bool,
-    /// The write with its header is durable.
+    /// The segment header is durable.
     pub(super) opened: bool,
 }
 
 impl Segment {
-    /// A segment of the run before, in which no zeros need to be written; `opened`: in use, not prepared only.
+    /// A segment from the previous run, which needs no zero-filling. `opened` means in use, not just preallocated.
     pub(super) fn found(file: FileId, sequence: u64, len: u64, opened: bool) -> Self {
         Self { file, sequence, len, zeroed: len, settled: true, opened }
     }
 
-    /// Whether blocks that no frame has used yet may have been written before.
+    /// Whether unused blocks may have been zero-filled.
     pub(super) fn may_have_zeros(&self) -> bool {
         self.zeroed > 0
     }
@@ -70,15 +71,15 @@ impl Segment {
 #[derive(Clone, Copy)]
 pub(super) struct Retired {
     pub(super) file: FileId,
-    /// All of it survives a power cut.
+    /// The whole segment is durable.
     pub(super) synced: bool,
 }
 
-/// The segment that comes next.
+/// The preparation state of the next segment.
 pub(super) enum Next {
-    /// Not there.
+    /// Not created yet.
     Absent,
-    /// Reserved; its sync is under way.
+    /// Reserved; its sync is in flight.
     Syncing(Segment),
     /// Synced; the directory's sync is due.
     Synced(Segment),
@@ -87,14 +88,14 @@ pub(super) enum Next {
 }
 
 impl LogCore {
-    /// Whether the segments in use and ahead are there and written with zeros, so that nothing but what is appended goes to the disk.
-    /// For measurements.
+    /// Whether the current and next segments exist and are zero-filled, so that only appends reach the disk. For
+    /// benchmarks.
     pub fn is_prepared(&self) -> bool {
         let current = self.current.as_ref().is_some_and(|segment| segment.settled);
         current && matches!(&self.next, Next::Ready(next) if next.settled) && self.background.is_none()
     }
 
-    /// Whether zeros are just being written where the next frame, of at most `frame_len`, may come to stand.
+    /// Whether a zero-fill in flight may overlap the next frame of at most `frame_len` bytes.
     pub(super) fn zeros_in_the_way(&self, frame_len: usize) -> bool {
         match (&self.background, &self.current) {
             (Some(Background::Zero { sequence, start, .. }), Some(current)) if *sequence == current.sequence => {
@@ -104,7 +105,7 @@ impl LogCore {
         }
     }
 
-    /// Goes on in the next segment, if it is ready.
+    /// Switches to the next segment if it is ready. Returns whether it did.
     pub(super) fn roll(&mut self) -> bool {
         let Next::Ready(next) = &self.next else { return false };
         if matches!(&self.background, Some(Background::Zero { sequence, .. }) if *sequence == next.sequence) {
@@ -119,17 +120,18 @@ impl LogCore {
         true
     }
 
-    /// Reserves the next segment if there is none. Whether an operation was started.
+    /// Reserves the next segment if there is none. Returns whether an operation was started.
     pub(super) fn do_reserve(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.refused.is_some() {
-            // It would take the room that the frame waits for.
+            // A new segment would take the space that the refused frame waits for.
             return Ok(false);
         }
-        // The one before must be durably in use: recovery takes a segment behind an unused one for a loss.
+        // The current segment's header must be durable first. Recovery treats a segment after an unused one as data
+        // loss.
         let opened = self.current.as_ref().is_none_or(|current| current.opened);
         let may = self.retry_full && opened;
         if self.retry_full && !opened && matches!(self.next, Next::Absent) {
-            // With `forceSync=no` nobody has waited for its sync.
+            // With `forceSync=no` the header has not been synced yet.
             let begun = self.current.as_ref().is_some_and(|current| current.sequence == self.durable.sequence);
             return if begun { self.sync_log(disk, self.durable.zxid) } else { Ok(false) };
         }
@@ -153,9 +155,8 @@ impl LogCore {
                 self.full = true;
                 self.give_up_kept();
                 self.retry_full = false;
-                // Segments that were only kept for other servers go.
                 self.purge_kept();
-                // Told after every attempt, so that whoever asked with a tick gets an answer.
+                // Report after every attempt, so that a caller that retries with a tick gets an answer.
                 self.tell_room = true;
                 return Ok(false);
             }
@@ -166,12 +167,13 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Creates the file of the next segment, as long as the disk allows. Returns the file and its length.
+    /// Creates the next segment file with a length that suits the free space. Returns the file and its length.
     fn create_next(&self, disk: &mut dyn Disk, sequence: u64) -> Result<(FileId, u64), DiskError> {
         let name = segment_name(sequence);
         let needed = self.queue.front().map_or(0, segment_len_for);
         let mut len = self.options.segment_len_within(disk.free_bytes()).max(needed);
-        // A log that begins takes what there is: without a segment no session could begin, and nobody could read.
+        // The first segment may be shorter than the usual minimum. Without a segment no session could start, so no
+        // client could even read.
         let first = if self.current.is_none() { FIRST_SEGMENT_LEN_MIN } else { u64::MAX };
         let least = self.options.segment_len_min().min(first);
         loop {
@@ -185,8 +187,8 @@ impl LogCore {
         }
     }
 
-    /// Whether a batch waits for a segment for which there is no room. Only one with a record that is longer than usual does: the room for all
-    /// others was reserved before they were admitted.
+    /// Whether a batch waits for a segment that does not fit on the disk. This only happens with an unusually long
+    /// record. Space for all others was reserved before they were admitted.
     pub(super) fn waits_for_segment(&self) -> bool {
         let rest = self.current.as_ref().map_or(0, |segment| segment.len - self.end.offset);
         let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= rest;
@@ -194,21 +196,21 @@ impl LogCore {
         is_stuck && self.queue.front().is_some_and(|front| !fits(front))
     }
 
-    /// Whether the next segment is too short for the batch that waits for it. Only a record that is longer than usual is.
+    /// Whether the next segment is too short for the waiting batch. This only happens with an unusually long record.
     pub(super) fn is_next_too_short(&self) -> bool {
         let needed = self.queue.front().map_or(0, segment_len_for);
         matches!(&self.next, Next::Ready(next) if next.len < needed)
     }
 
     pub(super) fn complete_reserve(&mut self) {
-        // The directory is synced with the next step, which has the disk at hand.
+        // The next step syncs the directory, because it has access to the disk.
         self.next = match mem::replace(&mut self.next, Next::Absent) {
             Next::Syncing(segment) => Next::Synced(segment),
             other => other,
         };
     }
 
-    /// Writes a slice of zeros. Whether an operation was started.
+    /// Writes a slice of zeros. Returns whether an operation was started.
     pub(super) fn do_zero(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.copies_on_write {
             return Ok(false);
@@ -242,7 +244,7 @@ impl LogCore {
         match (result, segment) {
             (Ok(()), Some(segment)) => segment.zeroed = end,
             (Ok(()), None) => {}
-            // A file system that copies on write may run out of room here; what is reserved stays as it is.
+            // A copy-on-write file system may run out of space here. The preallocation stays valid.
             (Err(DiskError::Full { .. }), Some(segment)) => segment.settled = true,
             (Err(DiskError::Full { .. }), None) => {}
             (Err(error), _) => self.fail(error),
@@ -263,7 +265,7 @@ impl LogCore {
         self.current.iter_mut().chain(next).find(|segment| segment.sequence == sequence)
     }
 
-    /// Closes full segments, syncing them first if they were written without. Whether an operation was started.
+    /// Closes full segments, syncing them first if necessary. Returns whether an operation was started.
     pub(super) fn do_retired(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         while let Some(&Retired { file, synced }) = self.retired.first() {
             if !synced {

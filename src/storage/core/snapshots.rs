@@ -1,11 +1,14 @@
-//! Snapshots in slices.
+//! Writes snapshots in slices between appends.
 //!
-//! A snapshot is written under a temporary name, synced, read back and checked frame by frame, and only then renamed: what
-//! carries a snapshot's name was whole on the medium once. It is not published before the log is durable up to its zxid,
-//! so that the log always reaches at least as far as any snapshot. Removing old files ([`super::purge`]) follows a checked
-//! snapshot and nothing else (ZOOKEEPER-3231 counted broken ones and removed the only good one).
+//! A snapshot is written under a temporary name, synced, read back, verified and only then renamed. So every file with
+//! a snapshot's name was once complete on the medium. It is published only when the log is durable up to its zxid, so
+//! the log never ends before a snapshot.
 //!
-//! A snapshot from the leader is written in the same way; when it is sound, [`super::cut`] puts it in the place of everything.
+//! Only a verified snapshot triggers the removal of old files ([`super::purge`]). In ZOOKEEPER-3231, Apache counted
+//! corrupted snapshots and removed the only valid one.
+//!
+//! A snapshot from the leader is written in the same way. After verification, [`super::cut`] replaces the whole state
+//! with it.
 
 use std::time::Duration;
 
@@ -17,36 +20,40 @@ use crate::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, installed_n
 use crate::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotReader, SnapshotSource};
 use crate::time::Instant;
 
-/// Written bytes are synced this often, so that the last sync has little left to do where writes go through a cache.
+/// Bytes written between syncs. This keeps the final sync short if writes are cached.
 const SYNC_EVERY: u64 = 8 << 20;
 
-/// The same of a state that is installed: there is no log that would wait. Frames that recovery reads in one piece.
+/// The slice length when installing a snapshot, where no append can be delayed. Recovery reads such a frame in one
+/// piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
-/// Between two slices while clients write: a log's sync also waits for what of a snapshot is still in the device's cache, and every
-/// operation costs whoever shares the device. With 1 ms the p99 beside a snapshot was 1.16 x that without, with this 1.04 x.
+/// The pause between slices while clients write. A log sync also waits for snapshot data in the device cache, and every
+/// operation slows other users of the device. A snapshot raised p99 latency by 16 % with a pause of 1 ms, and by 4 %
+/// with this value.
 const REST: Duration = Duration::from_millis(4);
-/// The log may grow by so many times what the snapshot has written, and [`LEEWAY`], before the snapshot goes on without rest; but by no more
-/// than [`LOG_GROWTH_BYTES_MAX`]. It is read behind the snapshot at the next start, and takes room until then.
+/// The snapshot stops pausing once the log has grown by this multiple of the snapshot bytes written plus [`LEEWAY`], or
+/// by [`LOG_GROWTH_BYTES_MAX`]. That part of the log uses disk space and must be replayed at the next start.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
-/// When the log has grown by that, or by so many records,
+/// Appends are throttled once the log has grown by this many records, or by `LOG_GROWTH_BYTES_MAX`, during a snapshot.
 const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
-/// a frame waits until the snapshot has got on by so many times the length of the frame before. This bounds what the next start has to replay.
-/// Without it, that was 10.8 million transactions on a server with 17 million znodes under full load.
+/// A throttled frame waits until the snapshot has advanced by this multiple of the previous frame's length. This bounds
+/// the replay at the next start. Without it, a fully loaded server with 17 million znodes had to replay 10.8 million
+/// transactions.
 const SNAPSHOT_SHARE: u64 = 16;
-/// With more bytes than this in the queue, no frame waits: a follower that cannot keep up with its leader is sent the whole state.
+/// Throttling stops above this many queued bytes, because a follower that falls too far behind needs a full snapshot
+/// from its leader.
 const QUEUED_MAX: usize = 32 << 20;
 
-/// The snapshot under way.
+/// The snapshot in progress.
 pub(super) struct SnapshotJob {
-    /// Until everything is written: it keeps a version of the tree in memory.
+    /// Dropped as soon as all records are written, because it keeps a version of the tree in memory.
     source: Option<Box<dyn SnapshotSource>>,
     is_of_another_history: bool,
     /// The name under which it is written.
     name: String,
-    /// It is to replace everything, with this log behind it.
+    /// If the snapshot replaces the whole state: the id of the new log that follows it.
     install: Option<u64>,
     info: SnapshotInfo,
     file: FileId,
@@ -58,9 +65,9 @@ pub(super) struct SnapshotJob {
     /// The buffer of the last slice.
     block: Option<BlockBuf>,
     failure: Option<DiskError>,
-    /// When the device was last given something to do.
+    /// When the last I/O was submitted.
     slice_at: Option<Instant>,
-    /// What the log had taken when it began, as a sum of costs and in records.
+    /// The log's total cost and record count when the snapshot started.
     log_before: u64,
     records_before: u64,
 }
@@ -70,7 +77,7 @@ impl SnapshotJob {
         self.install.is_some()
     }
 
-    /// Whether it gets on without the log.
+    /// Whether the snapshot can make progress without waiting for the log.
     fn is_copying(&self) -> bool {
         !matches!(self.stage, Stage::Publish)
     }
@@ -87,9 +94,8 @@ fn failed(zxid: Zxid, install: Option<u64>, error: StorageError) -> Report {
     }
 }
 
-/// A snapshot's life.
 enum Stage {
-    /// Nothing is written.
+    /// Nothing is written yet.
     Header,
     /// Records are being written.
     Records,
@@ -97,12 +103,12 @@ enum Stage {
     Sync,
     /// It is being read back.
     Check(Box<SnapshotReader>),
-    /// It is sound, and waits for the log to be durable as far.
+    /// Verified. Waits until the log is durable up to the snapshot's zxid.
     Publish,
 }
 
 impl LogCore {
-    /// The next slice of snapshot work. Whether there is more that needs no completion.
+    /// Runs the next slice of snapshot work. Returns whether more work needs no completion.
     pub(super) fn do_snapshot(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if let Some(source) = self.snapshot_waiting.take() {
             self.begin_snapshot(disk, source, None)?;
@@ -147,8 +153,10 @@ impl LogCore {
         }
     }
 
-    /// How long the device is still to have rest before the next slice. For a state that is installed everybody waits, and on a full disk for
-    /// the files that a snapshot makes superfluous; and a log that grows faster than the snapshot would only be longer behind it.
+    /// The remaining pause before the next slice. There is no pause:
+    /// - during an installation, because the whole server waits for it;
+    /// - on a full disk, because writes wait for the purge that follows the snapshot;
+    /// - if the log outgrows the snapshot, because pausing would lengthen the replay.
     pub(super) fn rest_of_snapshot(&self, job: &SnapshotJob, now: Instant) -> Duration {
         let growth_max = (LOG_GROWTH_MAX * job.writer.offset() + LEEWAY).min(LOG_GROWTH_BYTES_MAX);
         let is_urgent = job.is_install() || self.full || self.owed > 0 || self.consumed - job.log_before > growth_max;
@@ -158,18 +166,19 @@ impl LogCore {
         }
     }
 
-    /// A frame of this length goes to the log. If the log grows too fast, the next frame waits for the snapshot.
+    /// Accounts for a submitted frame. If the log grows too fast, the next frame waits for the snapshot.
     pub(super) fn lead_snapshot(&mut self, frame_len: usize) {
         let is_far_ahead = self.snapshot.as_ref().is_some_and(|job| {
             let (bytes, records) = (self.consumed - job.log_before, self.records - job.records_before);
             !job.is_install() && (bytes > LOG_GROWTH_BYTES_MAX || records > LOG_GROWTH_RECORDS_MAX)
         });
-        // Who is so far behind would lose its leader.
+        // A follower with such a backlog risks being dropped by its leader.
         let has_to_hurry = || self.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() > QUEUED_MAX;
         self.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
     }
 
-    /// Whether the next frame has to wait until the snapshot has got on. Not if something waits for the frames, as the epochs of a new leader do.
+    /// Whether the next frame must wait for snapshot progress. Never true while a command waits for the frames, such as
+    /// saving a new leader's epochs.
     pub(super) fn waits_for_snapshot(&self) -> bool {
         self.owed > 0
             && !self.closing
@@ -280,7 +289,7 @@ impl LogCore {
         }
     }
 
-    /// Bytes of the snapshot are back for the check.
+    /// Passes the data that was read back to the verifier.
     pub(super) fn complete_snapshot_read(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
         let (Some(job), Some(block)) = (&mut self.snapshot, block) else { return };
         match (result, &mut job.stage) {
@@ -301,12 +310,12 @@ impl LogCore {
         }
     }
 
-    /// Gives it its name. Whether there is more that needs no completion.
+    /// Renames the snapshot to its final name. Returns whether more work needs no completion.
     fn publish(&mut self, disk: &mut dyn Disk, job: SnapshotJob) -> Result<bool, StorageError> {
         let zxid = job.info.zxid;
         match disk.rename(&job.name, &snapshot_name(zxid)) {
             Ok(()) => disk.close(job.file),
-            // Not even for a name.
+            // No space even for a rename.
             Err(error @ DiskError::Full { .. }) => {
                 self.snapshot = Some(job);
                 self.abandon_snapshot(disk, error.into())?;
@@ -339,7 +348,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Gives up whatever is under way, without a report: the core is closing, or what it copies goes.
+    /// Cancels any snapshot without a report, because the core is closing or the copied state is being discarded.
     pub(super) fn give_up_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         self.snapshot_waiting = None;
         if let Some(job) = self.snapshot.take() {
@@ -349,7 +358,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Zxids of the snapshots that are there, rising.
+    /// Zxids of the existing snapshots, ascending.
     pub fn snapshots(&self) -> &[Zxid] {
         &self.snapshots
     }
@@ -357,7 +366,7 @@ impl LogCore {
 
 /// How a slice of work ended.
 enum Work {
-    /// An operation is under way, or something else has to come first.
+    /// An operation is in flight, or something else has to come first.
     UnderWay,
     /// The next slice can follow at once.
     Again,

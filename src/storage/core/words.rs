@@ -1,4 +1,4 @@
-//! What the log core is told, what it says, and how it is set.
+//! Commands, reports and options of the log core.
 
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, Took};
@@ -8,29 +8,30 @@ use crate::storage::log::Batch;
 use crate::storage::log::format::{FrameLayout, RECORD_HEADER_LEN, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, batch_cost};
 use crate::storage::snapshot::{SnapshotDone, SnapshotSource};
 
-/// The longest record that the log takes, whatever the options say: two of them fit into the longest segment.
+/// The hard limit on record length, regardless of the options. Two such records fit into the longest segment.
 pub const RECORD_LEN_MAX: usize = 500 << 20;
 
-/// Bytes of segments that are kept for other servers ([`Command::Keep`]) beside those that a snapshot here needs.
+/// Maximum bytes of segments kept for other servers ([`Command::Keep`]), in addition to those that local snapshots
+/// need.
 pub const KEPT_BYTES_MAX: u64 = 16 << 30;
 
-/// How storage writes.
+/// Options of the log core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Length of a new segment in bytes (`preAllocSize`).
     pub segment_len: u64,
     /// Longest payload of a record, bytes.
     pub record_len_max: usize,
-    /// Whether a batch is acknowledged only when it would survive a power cut (`forceSync`).
+    /// Whether a batch is acknowledged only when it would survive a power failure (`forceSync`).
     ///
-    /// Without, a power cut may take the last of what was acknowledged, and does so silently where what is left is a whole
-    /// prefix of the log. Where it is not (a later write arrived and an earlier one did not), recovery refuses and names the
-    /// place: which records to give up is the operator's to say, and in an ensemble a member with an emptied folder gets
-    /// everything from the others. A process that was killed loses nothing either way.
+    /// If off, a power failure may lose the most recent acknowledged writes. The loss is silent if the remainder is a
+    /// prefix of the log. If a later write survived and an earlier one did not, recovery fails and reports the
+    /// position. The operator then decides which records to give up. An ensemble member with an emptied directory gets
+    /// the whole state from the others. A killed process loses nothing in either mode.
     pub force_sync: bool,
-    /// How many snapshots are kept (`autopurge.snapRetainCount`) with the log behind the oldest of them; 0 keeps all.
+    /// Number of snapshots to keep (`autopurge.snapRetainCount`), along with the log after the oldest one. 0 keeps all.
     pub snapshots_retained: usize,
-    /// How short segments may become where the disk has little room; `None`: all have [`Self::segment_len`].
+    /// How short segments may become if disk space is low. With `None`, all have [`Self::segment_len`].
     pub short_segments: Option<ShortSegments>,
 }
 
@@ -43,7 +44,7 @@ pub struct ShortSegments {
     pub record_len: usize,
 }
 
-/// A new segment takes at most one part in so many of the free space, unless the shortest segment is longer: snapshots need room, too.
+/// A new segment takes at most 1/N of the free space, unless the minimum length is larger. Snapshots need space too.
 const FREE_SPACE_PARTS: u64 = 8;
 
 impl Default for Options {
@@ -59,8 +60,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The same with lengths that work together: a segment holds at least two of the longest records, and is not longer than
-    /// [`SEGMENT_LEN_MAX`]; so no record is longer than [`RECORD_LEN_MAX`], whatever was asked for.
+    /// Clamps the lengths to consistent values. A segment holds at least two maximum-length records and is at most
+    /// [`SEGMENT_LEN_MAX`] long. Records are therefore limited to [`RECORD_LEN_MAX`].
     #[must_use]
     pub fn checked(mut self) -> Self {
         self.record_len_max = self.record_len_max.min(RECORD_LEN_MAX);
@@ -70,8 +71,8 @@ impl Options {
         self
     }
 
-    /// The same with segments so long that a log which has room for another one takes the longest record and this many bytes
-    /// besides, however its segments happen to be filled.
+    /// Lengthens segments so that the log accepts a maximum-length record plus `bytes` whenever it can allocate another
+    /// segment. This holds however full the current segment is.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -80,8 +81,8 @@ impl Options {
         self.checked()
     }
 
-    /// The same with segments that become shorter where the disk has little room. Usual records have at most `record_len` bytes. The shortest
-    /// segment has room for one of them and this many bytes besides, however the segment before is filled.
+    /// Allows shorter segments if disk space is low. Usual records have at most `record_len` bytes. The shortest
+    /// segment fits one of them plus `besides` bytes, however full the previous segment is.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -97,25 +98,25 @@ impl Options {
         self.short_segments.map_or(self.segment_len, |short| short.segment_len_min)
     }
 
-    /// Length of a new segment on a disk with so many free bytes.
+    /// Length of a new segment on a disk with `free` bytes available.
     pub(super) fn segment_len_within(&self, free: u64) -> u64 {
         let share = free / FREE_SPACE_PARTS / BLOCK_LEN as u64 * BLOCK_LEN as u64;
         share.clamp(self.segment_len_min(), self.segment_len)
     }
 
-    /// The largest [`Batch::cost`] that is sure to be admitted at some time, however the segments happen to be filled.
-    /// Whoever builds batches must stay below it.
+    /// The largest [`Batch::cost`] that is guaranteed to be admitted eventually, however full the segments are. Callers
+    /// must keep batches within this limit.
     pub fn batch_cost_max(&self) -> u64 {
         self.segment_len - SEGMENT_HEADER_LEN as u64 - self.waste_max()
     }
 
-    /// A frame with one record of the longest kind.
+    /// Length of a frame with one maximum-length record.
     fn record_frame_len_max(&self) -> usize {
         FrameLayout::of(self.record_len_max + RECORD_HEADER_LEN).len
     }
 
-    /// What can be left unused at the end of a segment, at most: the next record did not fit, or a batch was split there
-    /// and costs a header more.
+    /// Maximum bytes wasted at the end of a segment: the next record does not fit, or a split batch needs an extra
+    /// header.
     ///
     /// A record that is longer than usual may leave more unused. Then later batches wait for the segment after the next.
     pub(super) fn waste_max(&self) -> u64 {
@@ -124,41 +125,41 @@ impl Options {
     }
 }
 
-/// What the core is told to do.
+/// A request to the log core.
 pub enum Command {
-    /// Append the batch; [`Report::Durable`] tells when it is safe. Zxids rise from batch to batch.
+    /// Append the batch. [`Report::Durable`] confirms it. Zxids must increase from batch to batch.
     Append(Batch),
-    /// Write this version as a snapshot; [`Report::SnapshotDone`] or [`Report::SnapshotFailed`] tells how it ended.
+    /// Write this version as a snapshot. The result is [`Report::SnapshotDone`] or [`Report::SnapshotFailed`].
     Snapshot(Box<dyn SnapshotSource>),
-    /// Cut the log behind the last record that is not above `to`. Behind everything that was appended before; nothing may be
-    /// appended until [`Report::Truncated`], and only what lies behind the cut then. A snapshot under way is given up, without
-    /// a report. The state at the cut is had with [`crate::storage::recovery::reload`].
+    /// Truncate the log after the last record whose zxid is at most `to`. Runs after all earlier appends. The caller
+    /// must not append until [`Report::Truncated`], and then only records after the truncation point. A snapshot in
+    /// progress is canceled without a report. Use [`crate::storage::recovery::reload`] to get the resulting state.
     Truncate {
         /// The last zxid that may stay.
         to: Zxid,
     },
-    /// Save what the server promised. Behind everything that was appended before: history first, then the epoch (reference
-    /// 4.1: 4643). [`Report::EpochsSaved`] tells.
+    /// Save the epochs. Runs after all earlier appends, so the history is durable before the epoch (ZOOKEEPER-4643).
+    /// [`Report::EpochsSaved`] confirms it.
     SaveEpochs(EpochChange),
-    /// A snapshot from the leader takes the place of everything: the log that is here becomes void, and a new one begins
-    /// behind it. Nothing may be appended until [`Report::Installed`] or [`Report::InstallFailed`]. A snapshot under way is given
-    /// up, without a report.
+    /// Replace the whole state with a snapshot from the leader, and start a new log after it. The caller must not
+    /// append until [`Report::Installed`] or [`Report::InstallFailed`]. A snapshot in progress is canceled without a
+    /// report.
     Install {
         /// The snapshot.
         source: Box<dyn SnapshotSource>,
-        /// Names the new log; drawn at random.
+        /// The id of the new log. Must be random.
         log_id: u64,
     },
-    /// Keep the segments with what comes after this zxid for other servers, though no snapshot here needs them; `None`: they are not
-    /// needed. At most [`KEPT_BYTES_MAX`], and none while the disk is full.
+    /// Keep the log after this zxid for other servers, even if no local snapshot needs it. `None` releases it. At most
+    /// [`KEPT_BYTES_MAX`] bytes are kept, and none while the disk is full.
     Keep(Option<Zxid>),
-    /// Time has passed (some 100 ms): look whether there is room again, and mark an idle log as durable.
+    /// Periodic timer, on the order of 100 ms: check for free space again, and write the marker if the log is idle.
     Tick,
-    /// Finish what was admitted, mark the log as durable, then [`Report::Closed`]. A snapshot under way is given up.
+    /// Finish the admitted batches, write the marker, then send [`Report::Closed`]. A snapshot in progress is canceled.
     Close,
 }
 
-/// What the core says.
+/// A result or event from the log core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
     /// Everything up to and including this transaction is durable (or, without `force_sync`, written).
@@ -168,37 +169,38 @@ pub enum Report {
         /// How long the disk took for the frame that ends there.
         took: Took,
     },
-    /// Batches may be admitted as long as the sum of their [`Batch::cost`], from the first since the core was opened, is
-    /// not above this. Never falls, except where [`Report::Truncated`], [`Report::Installed`] and
-    /// [`Report::InstallFailed`] say so, and where a file system had no room for reserved blocks. What was admitted before may be
-    /// appended nevertheless.
+    /// Batches may be admitted while their total [`Batch::cost`] since the core was opened is at most `admit_through`.
+    ///
+    /// The limit only decreases as described for [`Report::Truncated`], [`Report::Installed`] and
+    /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Batches admitted earlier may
+    /// still be appended.
     Room {
-        /// The sum, bytes.
+        /// The limit on the total cost, in bytes.
         admit_through: u64,
-        /// The device has no room for another segment: what is left is all that there is until further notice.
+        /// The device has no space for another segment, so the limit will not grow until space is freed.
         full: bool,
     },
     /// A snapshot is complete, checked and durable.
     SnapshotDone(SnapshotDone),
-    /// A snapshot was given up, and nothing of it is left; the log goes on.
+    /// A snapshot failed and its file was removed. The log continues.
     SnapshotFailed {
         /// The version's zxid.
         zxid: Zxid,
-        /// Why.
+        /// The cause.
         error: StorageError,
     },
-    /// The log is cut, durably, or there was nothing to cut. Costs and room count from the start again, as if the core had just
-    /// been opened: nothing may be appended before the next [`Report::Room`].
+    /// The log is durably truncated, or there was nothing to truncate. Cost and space accounting restart from zero. The
+    /// caller must not append before the next [`Report::Room`].
     Truncated {
         /// The last record that is left.
         through: Zxid,
     },
-    /// The log cannot be cut there, since what lies before is not here. Nothing was changed: the way on is a snapshot from the
-    /// leader, as if this server had nothing.
+    /// The log cannot be truncated, because the history before that point is not available. Nothing was changed. The
+    /// server needs a snapshot from the leader, as if it were empty.
     TruncateImpossible {
-        /// Where it was to be cut.
+        /// The requested truncation point.
         to: Zxid,
-        /// Why.
+        /// The cause.
         error: StorageError,
     },
     /// The state that a leader's snapshot replaces is kept under these names, which end with [`super::KEPT_SUFFIX`]; comes before
@@ -209,23 +211,24 @@ pub enum Report {
     },
     /// The epochs are durable.
     EpochsSaved,
-    /// There is no room for them. What was saved before still holds, so what they would have promised must not be said.
+    /// There is no space to save the epochs. The previous epochs still apply, so the server must not acknowledge the
+    /// new ones.
     EpochsFailed {
-        /// Why.
+        /// The cause.
         error: StorageError,
     },
-    /// The snapshot is durable and has taken the place of everything. Costs and room count from the start again, as behind
+    /// The snapshot is durable and has replaced the whole state. Cost and space accounting restart, as after
     /// [`Report::Truncated`].
     Installed {
-        /// Its zxid; the log goes on behind it.
+        /// The snapshot's zxid. The log continues after it.
         zxid: Zxid,
     },
-    /// There is no room for the snapshot. Everything is as before, and costs count on; the next [`Report::Room`] may tell less
-    /// than the one before.
+    /// There is no space for the snapshot. The state and the cost accounting are unchanged. The next [`Report::Room`]
+    /// may lower the limit.
     InstallFailed {
         /// The snapshot's zxid.
         zxid: Zxid,
-        /// Why.
+        /// The cause.
         error: StorageError,
     },
     /// Old files were removed.
@@ -233,7 +236,7 @@ pub enum Report {
         /// Their names.
         files: Vec<String>,
     },
-    /// Storage has ended. Nothing is acknowledged behind this.
+    /// Fatal storage error. Nothing is acknowledged after this report.
     Failed(StorageError),
     /// Everything that was admitted is durable, and nothing more will be done.
     Closed,
@@ -243,7 +246,7 @@ pub enum Report {
 mod tests {
     use super::*;
 
-    /// A write that is never admitted would hold up all behind it for ever.
+    /// A write that is never admitted would block all later writes forever.
     #[test]
     fn the_longest_record_is_admitted_at_some_time_whatever_the_operator_asks_for() {
         for record_len_max in [1 << 10, 8 << 20, (8 << 20) + 1, 40_000_000, RECORD_LEN_MAX, usize::MAX] {

@@ -1,11 +1,14 @@
-//! Buffers on their way to the log: filled by the replica, sealed by the log core, written as they are.
+//! Log write buffers: the replica fills them, and the log core seals them and writes them without copying.
 //!
-//! The replica pushes records into a [`BatchBuilder`], which lays them out at the place where they will stand in the frame:
-//! that is the only copy on the way to the disk, unless batches that collected behind a busy disk are merged. Lengths and
-//! zxids are written at once; CRCs, chain and frame header depend on what stands before, which only the log core knows
-//! when the frame before is on its way: `Batch::prepare` does as much of it as can be done while more may still be merged in,
-//! `Batch::seal` the rest. So a batch can be built anywhere, built batches can be merged or split at record boundaries, and
-//! the passes over the bytes (200 us for 1 MiB here) are done while the disk writes the frame before.
+//! The replica pushes records into a [`BatchBuilder`], which stores them at their final offset in the frame. That is
+//! the only copy on the way to the disk, unless queued batches are merged.
+//!
+//! Lengths and zxids are written immediately. The CRCs and the frame header depend on the previous frame, which the log
+//! core knows only once that frame is submitted. `Batch::prepare` computes the part that stays valid if more batches
+//! are merged, and `Batch::seal` does the rest.
+//!
+//! So batches can be built anywhere, and merged or split at record boundaries. Checksumming (measured: 200 µs per MiB)
+//! overlaps with the write of the previous frame.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -14,7 +17,7 @@ use super::format::{
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf};
 
-/// Records with rising zxids, laid out for the log but not yet chained to it.
+/// Records with increasing zxids, in log layout but not yet linked into the CRC chain.
 #[derive(Debug)]
 pub struct Batch {
     block: BlockBuf,
@@ -28,12 +31,12 @@ pub struct Batch {
     prepared: Prepared,
 }
 
-/// What [`Batch::seal`] need not do any more. As long as records are only added behind, it holds.
+/// Checksums computed ahead of [`Batch::seal`]. They stay valid as long as records are only appended.
 #[derive(Debug, Default)]
 struct Prepared {
     /// The chain before the first record.
     chain_before: u32,
-    /// The chain behind the records up to `end`.
+    /// The chain after the records up to `end`.
     chain: u32,
     /// Records up to here carry their CRCs; 0 if none does.
     end: usize,
@@ -52,7 +55,7 @@ impl Batch {
         self.last
     }
 
-    /// How many records.
+    /// Number of records.
     pub fn records(&self) -> u32 {
         self.records
     }
@@ -67,12 +70,12 @@ impl Batch {
         self.record_len_max
     }
 
-    /// What it counts against the room that the log core grants, in bytes. Never less than what it takes on the disk.
+    /// The bytes charged against the space that the log core grants. Never less than the size on disk.
     pub fn cost(&self) -> u64 {
         self.cost
     }
 
-    /// Its records, in order: their zxids and what they hold.
+    /// The zxid and payload of each record, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
         let bytes = &self.block.bytes()[..self.end];
         let mut at = FRAME_HEADER_LEN;
@@ -84,17 +87,17 @@ impl Batch {
         })
     }
 
-    /// Length of the frame that holds it alone.
+    /// Length of a frame that holds only this batch.
     pub(crate) fn frame_len(&self) -> usize {
         FrameLayout::of(self.records_len()).len
     }
 
-    /// Its buffer, for use again.
+    /// Returns the buffer for reuse.
     pub(crate) fn into_buffer(self) -> BlockBuf {
         self.block
     }
 
-    /// Takes the records of `other`, which follow.
+    /// Appends the records of `other`, which must have later zxids.
     pub(crate) fn merge(&mut self, other: &Self) {
         assert!(other.first > self.last, "batch {} merged after {}", other.first, self.last);
         let end = self.end + other.records_len();
@@ -107,8 +110,8 @@ impl Batch {
         self.cost += other.cost;
     }
 
-    /// Splits off as many records from the front as fit into a frame of `frame_len`; nothing if not even one does.
-    /// The parts' costs add up to the whole's.
+    /// Splits off the leading records that fit into a frame of `frame_len` bytes. Returns `None` if not even one fits.
+    /// The costs of the two parts add up to the original cost.
     pub(crate) fn split_front(&mut self, frame_len: usize) -> Option<Self> {
         let bytes = self.block.bytes();
         let mut front = BatchBuilder::new();
@@ -137,8 +140,8 @@ impl Batch {
         Some(front)
     }
 
-    /// Chains the records to one whose CRC is `chain_before`, and takes the CRCs of the sectors that are complete: what
-    /// [`Self::seal`] does not have to do then. More records may be merged in behind.
+    /// Computes the record CRCs, starting from `chain_before`, and the CRCs of complete sectors. This saves work in
+    /// [`Self::seal`]. More records may still be merged afterwards.
     pub(crate) fn prepare(&mut self, chain_before: u32) {
         let Prepared { chain_before: known, chain, end, sectors } = &mut self.prepared;
         if *end == 0 || *known != chain_before {
@@ -156,7 +159,7 @@ impl Batch {
         sectors.extend(bytes[known..*end].chunks_exact(SECTOR_LEN).map(crc32fast::hash));
     }
 
-    /// Chains the records behind `before` and completes the frame; gives back its bytes and the place behind it.
+    /// Completes the frame and its CRCs. Returns its bytes and the position after it.
     ///
     /// `before` is where the frame will be written, and the state of the chain there.
     pub(crate) fn seal(mut self, log_id: u64, before: Position, unsynced: bool) -> (BlockBuf, Position) {
@@ -192,7 +195,8 @@ impl Batch {
     }
 }
 
-/// A frame without records: the log goes on behind `before`. Its bytes and the place behind it.
+/// Builds a frame without records, which marks that the log continues from `before`. Returns its bytes and the position
+/// after it.
 pub(crate) fn base_frame(log_id: u64, before: Position) -> (BlockBuf, Position) {
     let layout = FrameLayout::of(0);
     let mut block = BlockBuf::zeroed(layout.len);
@@ -251,12 +255,12 @@ impl BatchBuilder {
     /// Adds a record.
     ///
     /// # Panics
-    /// If `zxid` is not above the one before, or the record is beyond 4 GiB.
+    /// If `zxid` is not greater than the previous one, or the record exceeds 4 GiB.
     pub fn push(&mut self, zxid: Zxid, payload: &[u8]) {
         self.push_with(zxid, |record| record.put(payload));
     }
 
-    /// Adds a record whose payload `write` puts together in place.
+    /// Adds a record whose payload `write` builds in place.
     ///
     /// # Panics
     /// As [`Self::push`].
@@ -300,12 +304,12 @@ impl BatchBuilder {
         self.cost_with(0)
     }
 
-    /// What it would cost with so many bytes of records more, [their headers](RECORD_HEADER_LEN) included.
+    /// The cost with `records_len` more bytes of records, including [their headers](RECORD_HEADER_LEN).
     pub fn cost_with(&self, records_len: usize) -> u64 {
         batch_cost(self.len() + records_len)
     }
 
-    /// The batch; nothing if it is empty.
+    /// The batch, or `None` if it is empty.
     pub fn finish(self) -> Option<Batch> {
         if self.records == 0 {
             return None;
@@ -316,7 +320,7 @@ impl BatchBuilder {
     }
 }
 
-/// Puts bytes behind each other into the record that is being pushed.
+/// Appends bytes to the record being pushed.
 #[derive(Debug)]
 pub struct RecordWriter<'a> {
     block: &'a mut BlockBuf,
@@ -393,14 +397,14 @@ mod tests {
         let mut turn = 0;
         for prepare in [
             Box::new(|batch: &mut Batch| batch.prepare(5)) as Box<dyn FnMut(&mut Batch)>,
-            // Now and then, as time allows.
+            // The log core prepares only when it has time.
             Box::new(move |batch| {
                 turn += 1;
                 if turn % 2 == 1 {
                     batch.prepare(5);
                 }
             }),
-            // For a place where it does not come to stand.
+            // Prepare for a position at which the batch is not written.
             Box::new(|batch| batch.prepare(99)),
         ] {
             let (block, after) = merged(prepare);

@@ -1,9 +1,9 @@
-//! The log's bytes. Everything is big endian.
+//! The on-disk format of the log. All numbers are big endian.
 //!
-//! A log is a row of segment files `log.<sequence, 16 hex digits>`. A segment is made of 4 KiB blocks: block 0 is its
-//! header, then come frames, one for each group commit, then zeros. A frame is written once, as whole blocks, in one
-//! write (the first frame of a segment together with the header), and only one write is under way at a time. So a power
-//! cut can tear only the last frame, which nobody was told about.
+//! A log is a series of segment files `log.<sequence, 16 hex digits>`. A segment consists of 4 KiB blocks: the header
+//! in block 0, one frame per group commit, then zeros. Each frame is written once, as whole blocks, in a single write.
+//! The first write to a segment includes its header. Only one frame is in flight at a time, so a power failure can tear
+//! only the last, unacknowledged frame.
 //!
 //! ```text
 //! segment:  | header | frame | frame      | frame | 0 0 0 0 0 ...
@@ -13,10 +13,12 @@
 //!             one sector     contiguous               sectors  to the block's end
 //! ```
 //!
-//! The device writes sectors of 512 bytes whole or not at all. That is why both headers fit into one sector, and why a
-//! frame carries a CRC for each of its other sectors: after a power cut each sector of the last frame is either what was
-//! meant or the zeros from before, and anything else is rot. Up to [`TABLE_INLINE_MAX`] CRCs stand in the frame header;
-//! more stand in a table of their own behind the records, whose CRC is the first of the header's.
+//! The device writes 512-byte sectors atomically. So each header fits into one sector, and a frame has a CRC for each
+//! of its other sectors. After a power failure, each sector of the last frame holds either the new data or the old
+//! zeros. Anything else is corruption.
+//!
+//! The frame header holds up to [`TABLE_INLINE_MAX`] CRCs. A larger frame stores them in a table after the records, and
+//! its header holds the CRC of that table.
 //!
 //! Segment header (block 0; the rest of the block is zero):
 //!
@@ -31,7 +33,7 @@
 //!     40    8  zxid of its first record
 //!     48    8  zxid of the last record before it
 //!     56    8  sequence of the segment before it (0: none)
-//!     64    8  offset at which the log ended in that one
+//!     64    8  offset at which the log ended in that segment
 //!     72    4  chain there: the CRC of the last record before this segment
 //!     76    4  CRC32 of bytes 0..76
 //! ```
@@ -68,22 +70,22 @@
 //!     16       payload
 //! ```
 //!
-//! A base frame holds no record. It is the first of a segment with which the log begins, or goes on, at a place that no record
-//! follows yet: behind a snapshot that replaced everything, and where the log was cut. Such a segment is written under the
-//! name [`NEW_NAME`], made durable, and then renamed: it is there as a whole or not at all. Where its header says that the
-//! log before it ended in an older segment than the one before it in number, the log was cut there, and all segments in
-//! between are void, as are the records behind that place. Where it says that there is none before it although its number
-//! is above 1, a snapshot of its log has replaced everything before it.
+//! A base frame holds no record. It starts a segment for which no record exists yet: after an installed snapshot or a
+//! truncation. Such a segment is written as [`NEW_NAME`], synced and renamed, so it appears atomically. The link in its
+//! header shows what happened:
+//! - If the link skips segments, the log was truncated at the linked position. The records after that position and all
+//!   skipped segments are obsolete.
+//! - If there is no link although the sequence number is above 1, a snapshot of this log has replaced all earlier data.
 //!
-//! The chain starts from the CRC32 of the log id. It ties each record to all before it, so that a record, a block or a
-//! file from elsewhere does not fit even if it is sound in itself.
+//! The chain starts from the CRC32 of the log id and ties each record to all earlier ones. So a misplaced record, block
+//! or file is detected even if it is valid by itself.
 
 use std::fmt;
 
 use crate::ids::Zxid;
 use crate::storage::disk::BLOCK_LEN;
 
-/// What a device writes whole or not at all.
+/// The number of bytes that a device writes atomically.
 pub const SECTOR_LEN: usize = 512;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"zoosegmt";
@@ -91,7 +93,7 @@ const FRAME_MAGIC: &[u8; 4] = b"zfrm";
 /// The version written into segment headers.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// Where a segment header's fields stand.
+/// Field offsets in a segment header.
 pub mod segment_field {
     /// Magic.
     pub const MAGIC: usize = 0;
@@ -107,25 +109,25 @@ pub mod segment_field {
     pub const SEGMENT_LEN: usize = SEQUENCE + 8;
     /// Zxid of its first record.
     pub const ZXID_FIRST: usize = SEGMENT_LEN + 8;
-    /// Zxid before it.
+    /// Zxid of the last record before this segment.
     pub const ZXID_BEFORE: usize = ZXID_FIRST + 8;
     /// Sequence of the segment before it.
     pub const PREVIOUS_SEQUENCE: usize = ZXID_BEFORE + 8;
-    /// Where the log ended in that one.
+    /// Offset at which the log ends in the previous segment.
     pub const PREVIOUS_END: usize = PREVIOUS_SEQUENCE + 8;
-    /// Chain there.
+    /// CRC of the last record before this segment.
     pub const CHAIN_BEFORE: usize = PREVIOUS_END + 8;
     /// CRC of the bytes before it.
     pub const CRC: usize = CHAIN_BEFORE + 4;
-    /// All of it.
+    /// Total length of the header.
     pub const LEN: usize = CRC + 4;
 }
 
-/// Where a frame header's fields stand.
+/// Field offsets in a frame header.
 pub mod frame_field {
     /// Magic.
     pub const MAGIC: usize = 0;
-    /// CRC of the sector behind it.
+    /// CRC of the rest of the sector.
     pub const CRC: usize = MAGIC + 4;
     /// Log id.
     pub const LOG_ID: usize = CRC + 4;
@@ -137,7 +139,7 @@ pub mod frame_field {
     pub const BLOCKS: usize = BLOCK + 4;
     /// Bytes of records.
     pub const RECORDS_LEN: usize = BLOCKS + 4;
-    /// Records.
+    /// Number of records.
     pub const RECORDS: usize = RECORDS_LEN + 4;
     /// Chain before.
     pub const CHAIN_BEFORE: usize = RECORDS + 4;
@@ -157,7 +159,7 @@ pub mod frame_field {
     pub const TABLE: usize = KIND + 4;
 }
 
-/// Where a record's fields stand.
+/// Field offsets in a record.
 pub mod record_field {
     /// Bytes of payload.
     pub const LEN: usize = 0;
@@ -173,7 +175,7 @@ pub mod record_field {
 pub const FRAME_HEADER_LEN: usize = SECTOR_LEN;
 /// Bytes of a record before its payload.
 pub const RECORD_HEADER_LEN: usize = record_field::PAYLOAD;
-/// The segment's header block; the first frame stands behind it.
+/// Length of the segment's header block. The first frame follows it.
 pub const SEGMENT_HEADER_LEN: usize = BLOCK_LEN;
 /// How many sector CRCs fit into the frame header.
 pub const TABLE_INLINE_MAX: usize = (SECTOR_LEN - frame_field::TABLE) / 4;
@@ -184,13 +186,13 @@ pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 pub const FLAG_UNSYNCED: u32 = 1;
 /// The frame holds records.
 pub const KIND_RECORDS: u32 = 1;
-/// The frame holds no record, and says from where the log goes on. Other kinds are for later formats.
+/// The frame holds no record and marks where the log continues. Other kinds are reserved for future formats.
 pub const KIND_BASE: u32 = 2;
 
-/// The name under which a segment is written with which a cut log goes on, or a replaced one begins anew.
+/// The temporary name of the first segment after a truncation or an installed snapshot.
 pub const NEW_NAME: &str = "log.new";
 
-/// Stands in the unused part of a table, so that a table sector that reads all zero is one that was not written.
+/// Fills the unused part of a table, so that an all-zero table sector must be unwritten.
 const TABLE_FILL: u8 = 0xff;
 const SECTORS_A_BLOCK: usize = BLOCK_LEN / SECTOR_LEN;
 
@@ -200,8 +202,8 @@ const _: () = assert!(frame_field::TABLE == 80 && TABLE_INLINE_MAX == 108);
 const _: () = assert!(RECORD_HEADER_LEN == 16);
 const _: () = assert!(SEGMENT_LEN_MAX / (BLOCK_LEN as u64) <= u32::MAX as u64);
 
-/// No log comes to a greater number of a segment or a marker: what claims one is not believed, so that the next number can
-/// always be taken.
+/// The largest segment number or marker counter. No real log reaches it. Larger values are rejected, so that
+/// incrementing cannot overflow.
 pub const SEQUENCE_MAX: u64 = u64::MAX >> 1;
 
 /// Name of the segment with this sequence.
@@ -209,7 +211,8 @@ pub fn segment_name(sequence: u64) -> String {
     format!("log.{sequence:016x}")
 }
 
-/// The sequence in a segment's name; nothing if the name is not a segment's (also beyond [`SEQUENCE_MAX`]).
+/// Parses the sequence number from a segment name. Returns `None` for other names and for numbers above
+/// [`SEQUENCE_MAX`].
 pub fn segment_sequence(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("log.")?;
     let plain = digits.len() == 16 && digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
@@ -217,12 +220,12 @@ pub fn segment_sequence(name: &str) -> Option<u64> {
     sequence.filter(|&sequence| sequence <= SEQUENCE_MAX)
 }
 
-/// A place between two records: what a chain of records continues from.
+/// A position between two records, with the state needed to continue the CRC chain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     /// Sequence of the segment; 0 before the first.
     pub sequence: u64,
-    /// Byte offset in it, a multiple of the block.
+    /// Byte offset in the segment, a multiple of the block length.
     pub offset: u64,
     /// CRC of the last record before.
     pub chain: u32,
@@ -246,15 +249,15 @@ impl fmt::Debug for Position {
 /// A segment's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// Which log.
+    /// The log id.
     pub log_id: u64,
-    /// Which segment.
+    /// The segment's sequence number.
     pub sequence: u64,
     /// Length of the file.
     pub segment_len: u64,
     /// Zxid of its first record.
     pub zxid_first: Zxid,
-    /// Where the log ended before it: the link to the segment before.
+    /// The link to the previous segment: the position at which the log ends there.
     pub previous: Position,
 }
 
@@ -277,7 +280,7 @@ impl SegmentHeader {
         put_u32(block, CRC, crc);
     }
 
-    /// Reads it from the first block of a segment; what is wrong, and at which offset, if it is not one.
+    /// Decodes the first block of a segment. The error holds the offset and a description of the problem.
     pub fn decode(block: &[u8]) -> Result<Self, (u64, &'static str)> {
         use segment_field::*;
         if block.len() < BLOCK_LEN {
@@ -313,9 +316,9 @@ impl SegmentHeader {
 /// A frame's header without its CRCs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// Which log.
+    /// The log id.
     pub log_id: u64,
-    /// Which segment.
+    /// The segment's sequence number.
     pub sequence: u64,
     /// Number of its first block in the segment.
     pub block: u32,
@@ -323,7 +326,7 @@ pub struct FrameHeader {
     pub blocks: u32,
     /// Bytes of records.
     pub records_len: u32,
-    /// Records.
+    /// Number of records.
     pub records: u32,
     /// Chain before its first record.
     pub chain_before: u32,
@@ -362,7 +365,7 @@ impl FrameHeader {
         put_u32(frame, KIND, self.kind);
     }
 
-    /// Reads a header from the first sector of a frame; nothing unless the sector is one and matches its CRC.
+    /// Decodes the first sector of a frame. Returns `None` if the magic or the CRC does not match.
     pub fn decode(sector: &[u8]) -> Option<Self> {
         use frame_field::*;
         let sector = sector.get(..SECTOR_LEN)?;
@@ -391,20 +394,20 @@ impl FrameHeader {
         self.blocks as usize * BLOCK_LEN
     }
 
-    /// Whether it says that it has no block, which no sound header does.
+    /// Whether the block count is zero, which is never true for a valid header.
     pub fn is_empty(&self) -> bool {
         self.blocks == 0
     }
 }
 
-/// How a frame with this many bytes of records is laid out.
+/// The layout of a frame, determined by the length of its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameLayout {
     /// Length of the frame in bytes, a multiple of the block.
     pub len: usize,
     /// Sectors that have a CRC of their own in the table: all but the header and the table itself.
     pub sectors: usize,
-    /// Where the table stands and its length, both in bytes; nothing if the CRCs stand in the header.
+    /// Offset and length of the CRC table in bytes, or `None` if the CRCs are in the header.
     pub table: Option<(usize, usize)>,
 }
 
@@ -416,7 +419,7 @@ impl FrameLayout {
         if sectors <= TABLE_INLINE_MAX {
             return Self { len: blocks * BLOCK_LEN, sectors, table: None };
         }
-        // The table stands in whole sectors behind the records and covers every other sector, those behind it included.
+        // The table occupies whole sectors after the records. It also covers the padding sectors that follow it.
         let table_start = (FRAME_HEADER_LEN + records_len).next_multiple_of(SECTOR_LEN);
         let mut table_sectors = 1;
         loop {
@@ -438,17 +441,17 @@ impl FrameLayout {
     }
 }
 
-/// An upper bound for what a batch of `records_len` bytes takes in the log, alone or merged with others.
+/// An upper bound for the log space used by a batch of `records_len` bytes, alone or merged with others.
 ///
-/// The sum over batches is never less than the length of the frame that holds them all: each bears a header, the CRCs of
-/// its sectors and its own rounding.
+/// The total cost of merged batches is at least the length of their frame. Each cost includes a header, sector CRCs and
+/// padding.
 pub fn batch_cost(records_len: usize) -> u64 {
     let bytes = 2 * SECTOR_LEN + records_len + records_len.div_ceil(SECTOR_LEN) * 4 + 64;
     bytes.next_multiple_of(BLOCK_LEN) as u64
 }
 
-/// Fills in the CRCs of a frame whose header fields, records and padding are in place. `known`: those of the first sectors
-/// behind the header, where they were taken before.
+/// Fills in the CRCs of a frame whose header fields, records and padding are in place. `known` holds precomputed CRCs
+/// of the first sectors after the header.
 pub fn seal_sectors(frame: &mut [u8], layout: FrameLayout, known: &[u32]) {
     use frame_field::*;
     debug_assert_eq!(frame.len(), layout.len);

@@ -1,9 +1,11 @@
-//! The durable marker: "the log is durable up to here", beside the log, in a file of its own.
+//! The durable marker: a separate file that records how far the log is durable.
 //!
-//! While writes go on, each frame proves that those before it were durable. When the log goes idle, the last frame has no
-//! such witness, and damage to it could pass for a torn tail; so the log core then writes a marker. It stands in its own
-//! file, so that a missing last segment is noticed as well. The file has two blocks, written in turn, so that the newest
-//! marker is never written over. Losing the file loses nothing but this witness.
+//! Each frame proves that all earlier frames were durable. The last frame has no such proof, so corruption in it could
+//! look like a torn write. The log core therefore writes a marker when the log becomes idle. Because the marker is a
+//! separate file, it also reveals a missing last segment.
+//!
+//! The file has two blocks that are written alternately, so the newest marker is never overwritten. Losing the file
+//! loses only this check, no data.
 //!
 //! ```text
 //! offset size
@@ -43,10 +45,10 @@ const CRC: usize = CHAIN + 4;
 const LEN: usize = CRC + 4;
 const _: () = assert!(LEN == 64 && LEN <= super::format::SECTOR_LEN);
 
-/// A promise that the log is durable up to a place.
+/// Records that the log is durable up to a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// Which log.
+    /// The log id.
     pub log_id: u64,
     /// How many markers were written before.
     pub counter: u64,
@@ -60,7 +62,7 @@ impl Marker {
         (self.counter % 2) * BLOCK_LEN as u64
     }
 
-    /// Its block, to be written at [`Self::offset`].
+    /// Encodes the block to be written at [`Self::offset`].
     pub fn encode(&self, block: &mut BlockBuf) {
         block.resize(BLOCK_LEN);
         let bytes = block.bytes_mut();
@@ -78,10 +80,11 @@ impl Marker {
         put_u32(bytes, CRC, crc);
     }
 
-    /// The markers in the file's bytes. A slot that is still zero is no marker.
+    /// Decodes the marker file. An all-zero slot holds no marker.
     ///
-    /// A slot is written as one sector, so that no power cut leaves a damaged one: it is rot, and what it promised is
-    /// unknown. That is told apart from "no marker", since a log whose tail looks torn cannot be believed then.
+    /// A marker fits into one sector, so a power failure cannot tear it. An invalid slot is therefore corrupted, and
+    /// its position is unknown. This is reported separately from "no marker", because a tail that looks torn may then
+    /// be corrupted too.
     pub fn read(file: &[u8]) -> Markers {
         let mut markers = Markers { newest: None, damaged: None };
         for slot in 0..2 {
@@ -125,12 +128,12 @@ impl Marker {
     }
 }
 
-/// What the marker file says.
+/// The contents of the marker file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
-    /// The newest sound marker.
+    /// The newest valid marker.
     pub newest: Option<Marker>,
-    /// A slot that is damaged.
+    /// The error for a corrupted slot, if any.
     pub damaged: Option<StorageError>,
 }
 

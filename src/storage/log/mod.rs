@@ -1,7 +1,8 @@
-//! The log: a chain of records in segment files, each group commit one aligned write that is never touched again.
+//! The transaction log: a CRC chain of records in segment files. Each group commit is one aligned write that is never
+//! modified.
 //!
-//! [`mod@format`] holds the tables, [`batch`] fills buffers, [`scan`] judges bytes without touching a disk, [`read`] walks a
-//! folder. Writing is [`super::core`]'s alone.
+//! [`mod@format`] defines the layout, [`batch`] fills buffers, [`scan`] validates bytes without I/O, and [`read`] reads
+//! a directory. Only [`super::core`] writes.
 
 pub mod batch;
 pub mod format;

@@ -1,15 +1,14 @@
-//! Walking the log of a folder: which segments there are, what they hold from a zxid on, where the log ends and why.
+//! Reads the log in a directory: lists the segments, replays records after a zxid, and finds and classifies the end.
 //!
-//! Reading changes nothing, so that a tool can look at a folder that a server has open, and a server that refuses to start
-//! leaves the evidence as it is. What has to be put right before the log goes on is listed in [`LogTail`] and done by
-//! [`super::super::core::LogCore::open`].
+//! Reading never modifies files. So a tool can inspect the directory of a running server, and a failed start preserves
+//! the evidence. [`LogTail`] lists the repairs needed before appending, and [`super::super::core::LogCore::open`]
+//! performs them.
 //!
-//! The segments are read from the newest downwards as far as they follow each other without a gap. What lies below a gap
-//! is of no use and of no harm as long as recovery need not go there (a purge that a power cut interrupted leaves such);
-//! if it must, the gap is the error.
+//! Segments are indexed from the newest backwards, up to the first gap. An interrupted purge can leave segments before
+//! a gap. The gap is an error only if recovery needs records from before it.
 //!
-//! Segments that a cut or a replaced log has made void (see [`super::format`]) are passed over, and are listed in
-//! [`LogTail::stale`] to be removed.
+//! Segments made obsolete by a truncation or an installed snapshot (see [`super::format`]) are skipped. They are listed
+//! in [`LogTail::stale`] for removal.
 
 use bytes::Bytes;
 
@@ -29,12 +28,12 @@ use crate::storage::error::StorageError;
 pub struct SegmentInfo {
     /// Its header.
     pub header: SegmentHeader,
-    /// Length of the file as it is.
+    /// Actual length of the file.
     pub len: u64,
 }
 
 impl SegmentInfo {
-    /// Whether the file ends before its time, as a copy does that was cut off.
+    /// Whether the file is shorter than its header says, for example after an interrupted copy.
     const fn is_short(&self) -> bool {
         self.len < self.header.segment_len
     }
@@ -46,79 +45,80 @@ impl SegmentInfo {
     }
 }
 
-/// The segments of a folder and what their headers and the marker say.
+/// The segment headers and the marker of a directory.
 #[derive(Clone, Debug)]
 pub struct LogIndex {
-    /// Which log; nothing if no segment was ever in use.
+    /// The log id, or `None` if no segment was ever used.
     pub log_id: Option<u64>,
-    /// Segments in use, in order, each following the one before.
+    /// The segments in use, oldest first, without gaps.
     pub segments: Vec<SegmentInfo>,
-    /// Why the row does not reach further back, if there are or must be older segments.
+    /// Why `segments` does not reach further back, if older segments exist or should exist.
     pub below: Option<StorageError>,
-    /// Files of segments behind the last one in use, in order.
+    /// Sequence number and length of each segment file after the last one in use, in order.
     pub unopened: Vec<(u64, u64)>,
-    /// Segments that are void: the log was cut before them, or replaced.
+    /// Segments made obsolete by a truncation or an installed snapshot.
     pub void: Vec<u64>,
-    /// What the marker file says.
+    /// The contents of the marker file.
     pub markers: Markers,
 }
 
-/// Where the log ends, and what has to be done before it can go on.
+/// The end of the log, and the repairs needed before appending.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogTail {
-    /// Which log; nothing if none was begun.
+    /// The log id, or `None` if no log was started.
     pub log_id: Option<u64>,
-    /// Behind the last record. With nothing in the log, only `zxid` means something: the zxid that recovery began from.
+    /// The position after the last record. For an empty log only `zxid` is meaningful: it is the zxid that recovery
+    /// started from.
     pub end: Position,
-    /// Whether the log can go on in the segment in which it ends. Otherwise it goes on in a new one.
+    /// Whether appends can continue in the last segment. Otherwise they need a new one.
     pub goes_on: bool,
-    /// A torn tail that is to be left behind.
+    /// A torn tail to discard.
     pub cut: Option<Cut>,
-    /// The segments end with this zxid, before the snapshot that recovery began from: their folder is the older copy. `end` is the
-    /// snapshot's zxid then, and the log goes on there in a new segment.
+    /// The last zxid of the segments, if they end before the recovered snapshot because the log directory is an older
+    /// copy. `end` then has the snapshot's zxid, and the log continues from there in a new segment.
     pub behind_snapshot: Option<Zxid>,
     /// Segments in use that follow each other, oldest first: sequence and the zxid before the first record.
     pub segments: Vec<(u64, Zxid)>,
-    /// A segment that was prepared ahead and is still all zero.
+    /// Sequence number and length of a preallocated segment that is still all zero.
     pub prepared: Option<(u64, u64)>,
-    /// Files to remove: torn before they were in use, or void.
+    /// Files to remove, because they are obsolete or their first write was torn.
     pub stale: Vec<String>,
-    /// The snapshot with which the log begins still has the name under which it was written.
+    /// The installed snapshot that starts the log, if it still has its temporary name.
     pub installed: Option<Zxid>,
-    /// Snapshots that are damaged, and that recovery could do without.
+    /// Corrupted snapshots that recovery did not need.
     pub damaged: Vec<Zxid>,
-    /// Epochs that the files do not hold as they should.
+    /// Epochs that must be saved, because the files are missing, corrupted or out of date.
     pub epochs_unsaved: Option<Epochs>,
-    /// What the next marker's counter has to be.
+    /// The counter of the next marker.
     pub marker_counter: u64,
-    /// Oddities that harm nothing, for the server's log.
+    /// Harmless anomalies for the server to log.
     pub notes: Vec<String>,
 }
 
-/// The unacknowledged end of a write that a power cut interrupted.
+/// The unacknowledged end of a write that a power failure interrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// File name.
     pub file: String,
-    /// Where it begins.
+    /// The start offset.
     pub offset: u64,
     /// Bytes up to the last one that is not zero.
     pub len: u64,
 }
 
 impl LogIndex {
-    /// Looks at all segments' headers and the marker.
+    /// Reads all segment headers and the marker.
     ///
     /// # Errors
-    /// If the newest segment's header is neither whole nor zero, or the disk fails.
+    /// If the newest segment's header is neither valid nor zero, or the disk fails.
     pub fn read(disk: &mut dyn Disk) -> Result<Self, StorageError> {
         Self::read_back_to(disk, Zxid(i64::MIN))
     }
 
-    /// The same without the segments that are not needed for what comes after `after`.
+    /// Like `read`, but skips the segments that are not needed for the records after `after`.
     ///
     /// # Errors
-    /// As those of [`Self::read`].
+    /// As for [`Self::read`].
     pub fn read_back_to(disk: &mut dyn Disk, after: Zxid) -> Result<Self, StorageError> {
         let entries = disk.list()?;
         let markers = read_markers(disk, &entries)?;
@@ -136,7 +136,8 @@ impl LogIndex {
             let name = segment_name(sequence);
             if let Some(above) = segments.last() {
                 let expected = above.header.previous.sequence;
-                // Only a cut makes a segment continue one that is not the next below; only a replaced log begins anew.
+                // A link skips segments only after a truncation or an installed snapshot, so the skipped ones are
+                // obsolete.
                 if sequence > expected {
                     void.push(sequence);
                     continue;
@@ -179,7 +180,7 @@ impl LogIndex {
         Ok(Self { log_id, segments, below, unopened, void, markers })
     }
 
-    /// The records' bytes of each frame of a segment, up to `through`; one copy each.
+    /// Copies the record bytes of each frame of a segment, up to `through`, into one buffer per frame.
     pub(crate) fn frames(
         &self,
         disk: &mut dyn Disk,
@@ -202,18 +203,18 @@ impl LogIndex {
         Ok(frames)
     }
 
-    /// The zxid of the snapshot that replaced everything before the log, which begins with it and is the only one that counts.
+    /// The zxid of the installed snapshot that starts this log, if any. All earlier logs are then obsolete.
     pub fn replaced_by(&self) -> Option<Zxid> {
         let first = &self.segments.first()?.header;
         (first.previous.sequence == 0 && first.sequence > 1).then_some(first.previous.zxid)
     }
 
-    /// The zxid from which on (exclusive) the segments hold everything; nothing if there are none.
+    /// The segments hold all records after this zxid. `None` if there are no segments.
     pub fn reaches_back_to(&self) -> Option<Zxid> {
         self.segments.first().map(|segment| segment.header.previous.zxid)
     }
 
-    /// Begins to read the records behind `from`.
+    /// Begins to read the records after `from`.
     ///
     /// # Errors
     /// If the log does not reach back to `from`.
@@ -243,11 +244,11 @@ impl LogIndex {
     }
 }
 
-/// Gives the records after one zxid through another to `take`, in pieces and in order, until it has had enough (`false`). Nothing behind
-/// the last of them is looked at, so a server that writes the log can use it for what it knows to be durable.
+/// Passes the records in `(after, through]` to `take`, in order and in pieces, until it returns `false`. Later frames
+/// are not examined, so a server can read the durable part of a log that it is writing.
 ///
 /// # Errors
-/// If not all of them are there, or the disk fails.
+/// If a record is missing or the disk fails.
 pub fn read_between(
     disk: &mut dyn Disk,
     after: Zxid,
@@ -267,7 +268,7 @@ pub fn read_between(
     Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
 }
 
-/// Judges what lies behind the last sound frame of the last segment, of which `rest` was read already.
+/// Classifies the data after the last valid frame of the last segment. `rest` is the part that was already read.
 fn judge_tail(
     disk: &mut dyn Disk,
     name: &str,
@@ -275,17 +276,17 @@ fn judge_tail(
     at: Position,
     rest: &[u8],
 ) -> Result<Tail, StorageError> {
-    // The usual case, without all of it in memory: whole blocks of zeros to the end.
+    // Common case: zeros up to the end. Check that without loading the whole segment.
     if is_zero(rest) && is_zero_from(disk, name, at.offset + rest.len() as u64, info.len)? {
         return Ok(Tail::Clean);
     }
     let mut bytes = read_range(disk, name, 0, info.len as usize)?;
     if info.is_short() {
-        // What is missing counts as not written.
+        // Treat the missing part as unwritten.
         bytes.truncate(bytes.len() / SECTOR_LEN * SECTOR_LEN);
         bytes.resize(info.header.segment_len as usize, 0);
         if let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) {
-            // Only the zeros at its end are missing. It is cut with the rest.
+            // Only the frame's zero padding is missing. The frame is still discarded with the tail.
             return Ok(Tail::Torn { offset: info.len, len: frame.after.offset - at.offset });
         }
     }
@@ -293,7 +294,7 @@ fn judge_tail(
         .map_err(|(offset, what)| StorageError::damaged(name, offset, what))
 }
 
-/// What a segment's header says must agree with its name, its length and the segment that follows it.
+/// Checks a segment header against the file's name and length, and against the following segment.
 fn header_belongs(
     name: &str,
     sequence: u64,
@@ -321,7 +322,7 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // Whether the newest one may be short depends on what the snapshots hold: see `Replay::finish`.
+    // Whether the newest segment may be short depends on the snapshots: see `Replay::finish`.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }
@@ -334,7 +335,7 @@ fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     let newest =
         if from == Zxid::ZERO { "no snapshot exists".to_owned() } else { format!("the newest snapshot is {from}") };
     StorageError::Missing {
-        // A log that begins behind a snapshot has no segment before it.
+        // A log that begins after a snapshot has no segment before it.
         file: segment_name(if first.previous.sequence == 0 { first.sequence } else { first.previous.sequence }),
         offset: first.previous.offset,
         what: format!(
@@ -355,7 +356,7 @@ fn missing_below(header: &SegmentHeader) -> StorageError {
 
 fn read_markers(disk: &mut dyn Disk, entries: &[FileEntry]) -> Result<Markers, StorageError> {
     match entries.iter().find(|entry| entry.name == MARKER_NAME) {
-        // A file of no length was created by a server that was stopped before it wrote to it.
+        // An empty file means that the server stopped after creating it and before writing to it.
         Some(entry) if entry.len > 0 => Ok(Marker::read(&read_range(disk, MARKER_NAME, 0, MARKER_LEN)?)),
         _ => Ok(Markers { newest: None, damaged: None }),
     }
@@ -384,7 +385,7 @@ pub(crate) fn read_full(disk: &mut dyn Disk, file: FileId, offset: u64, buffer: 
     Ok(done)
 }
 
-/// Whether a file holds nothing but zeros from an offset up to `end`, or to its own end before.
+/// Whether a file holds only zeros from `offset` up to `end` or the end of the file, whichever comes first.
 fn is_zero_from(disk: &mut dyn Disk, name: &str, offset: u64, end: u64) -> Result<bool, StorageError> {
     let file = disk.open(name)?;
     let mut bytes = vec![0; PIECE_LEN.min(usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX))];
@@ -404,13 +405,13 @@ fn is_zero_from(disk: &mut dyn Disk, name: &str, offset: u64, end: u64) -> Resul
 
 /// How much of a segment is read at a time.
 const PIECE_LEN: usize = 1 << 20;
-/// So many pieces' memory is kept for those to come, of those that are no longer than twice [`PIECE_LEN`].
+/// Maximum number of piece buffers kept for reuse. Buffers longer than twice [`PIECE_LEN`] are not kept.
 const SPARE_PIECES_MAX: usize = 8;
 
 /// Reads the log segment by segment, or in smaller pieces.
 ///
-/// Each call of [`Self::next_segment`] or [`Self::next_piece`] reads and judges as much; what it gives back owns its bytes, so
-/// that it can be decoded on another thread. When there are no more, [`Self::finish`] tells where the log ends.
+/// [`Self::next_segment`] and [`Self::next_piece`] read and validate one segment or piece per call. The result owns its
+/// bytes, so another thread can decode it. After the last one, [`Self::finish`] returns the end of the log.
 #[derive(Debug)]
 pub struct Replay<'a> {
     index: &'a LogIndex,
@@ -419,31 +420,31 @@ pub struct Replay<'a> {
     /// The next segment, if some of it was read.
     open: Option<OpenSegment>,
     from: Zxid,
-    /// What comes behind this record is not looked at; such a replay has no end ([`Self::finish`]).
+    /// If set, the replay stops at this record, and [`Self::finish`] must not be used.
     through: Option<Zxid>,
-    /// What lies behind the last sound frame of the last segment.
+    /// The state of the last segment after its last valid frame.
     tail: Option<Tail>,
-    /// The newest segment has a header and no frame: the write that was to open it did not arrive in full.
+    /// The newest segment, if it has a header but no frame because its first write was torn.
     unborn: Option<u64>,
-    /// Of pieces that nobody needs any more, for the next.
+    /// Buffers of recycled pieces.
     spare: Vec<Vec<u8>>,
 }
 
 /// A segment of which some pieces were read.
 #[derive(Debug)]
 struct OpenSegment {
-    /// Behind the last frame that was judged.
+    /// The position after the last validated frame.
     at: Position,
-    /// What was read from there on.
+    /// Bytes already read from `at` on.
     ahead: Vec<u8>,
 }
 
-/// The sound records of one segment, or of a piece of it.
+/// The valid records of one segment, or of a piece of it.
 #[derive(Debug)]
 pub struct ReplaySegment {
     /// File name.
     pub name: String,
-    /// Bytes of records, frame by frame: where they stand in the segment and how long they are.
+    /// Segment offset and length of the record bytes of each frame.
     frames: Vec<(usize, usize)>,
     bytes: Vec<u8>,
     /// Where the bytes begin in the segment.
@@ -452,7 +453,7 @@ pub struct ReplaySegment {
 }
 
 impl ReplaySegment {
-    /// The records behind the zxid that the replay was to begin from, in order.
+    /// The records after the replay's starting zxid, in order.
     pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
         self.frames
             .iter()
@@ -483,10 +484,10 @@ impl Replay<'_> {
         self.index.segments.len() - self.next
     }
 
-    /// The next segment, or what is left of one that was begun; nothing behind the last.
+    /// Reads the next segment, or the rest of a partly read one. Returns `None` after the last.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] where a frame is not sound although the log is known to go on behind it.
+    /// [`StorageError::Damaged`] if a frame is invalid although the log is known to continue after it.
     pub fn next_segment(&mut self, disk: &mut dyn Disk) -> Result<Option<ReplaySegment>, StorageError> {
         let Some(mut segment) = self.next_piece(disk)? else { return Ok(None) };
         while self.open.is_some()
@@ -497,17 +498,18 @@ impl Replay<'_> {
         Ok(Some(segment))
     }
 
-    /// Takes a piece back that nobody needs any more: its memory is used for the next.
+    /// Takes back a piece so that its buffer can be reused.
     pub fn recycle(&mut self, piece: ReplaySegment) {
         if self.spare.len() < SPARE_PIECES_MAX && piece.bytes.capacity() <= 2 * PIECE_LEN {
             self.spare.push(piece.bytes);
         }
     }
 
-    /// The next piece of a segment, of one frame at least; nothing behind the last. The last piece of a segment may be empty.
+    /// Reads the next piece, or returns `None` after the last. A piece has at least one frame, except that a segment's
+    /// last piece may be empty.
     ///
     /// # Errors
-    /// As those of [`Self::next_segment`].
+    /// As for [`Self::next_segment`].
     pub fn next_piece(&mut self, disk: &mut dyn Disk) -> Result<Option<ReplaySegment>, StorageError> {
         let Some(info) = self.index.segments.get(self.next) else { return Ok(None) };
         let header = &info.header;
@@ -583,8 +585,8 @@ impl Replay<'_> {
             if tail.is_none() {
                 return Err(StorageError::damaged(name, at.offset, "segment contains no frame"));
             }
-            // The header is written together with the first frame, but each of their sectors arrives by itself. So this
-            // segment was never in use; the log ends where its header says.
+            // The header and the first frame share one write, but only single sectors are atomic. So this segment was
+            // never in use, and the log ends at the position that its header links to.
             self.unborn = Some(header.sequence);
             self.next += 1;
             return Ok(None);
@@ -601,7 +603,7 @@ impl Replay<'_> {
         Ok(Some(ReplaySegment { name, frames, bytes, base, from: self.from }))
     }
 
-    /// Reads on behind the bytes, which begin at `base`, until they are `len`, or reach `end`.
+    /// Extends `bytes`, which start at file offset `base`, to `len` bytes or up to offset `end`.
     fn read_on(
         &self,
         disk: &mut dyn Disk,
@@ -632,11 +634,11 @@ impl Replay<'_> {
         self.index.segments.get(self.next + 1).map_or_else(String::new, |above| segment_name(above.header.sequence))
     }
 
-    /// Where the log ends; reads what lies behind.
+    /// Checks the files after the last record, and returns the end of the log.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Missing`] if what is there is less than what is known to have been
-    /// durable, or something that no power cut leaves behind.
+    /// [`StorageError::Damaged`] or [`StorageError::Missing`] if data known to be durable is missing, or a power
+    /// failure cannot explain the state of the files.
     ///
     /// # Panics
     /// If there are segments that were not read.
@@ -683,19 +685,19 @@ impl Replay<'_> {
         Ok(tail)
     }
 
-    /// Whether the segments end before the snapshot that the replay began from. That snapshot held nothing that was not durable in the
-    /// log, so what the segments miss was there, and the snapshot has it. If the log had more behind the snapshot, only the marker can
-    /// tell.
+    /// Whether the segments end before the snapshot that the replay started from. A snapshot contains only transactions
+    /// that were durable in the log, so the log has lost records that the snapshot covers. Only the marker can reveal
+    /// lost records after the snapshot.
     fn is_behind_snapshot(&self) -> bool {
         self.at.zxid < self.from && !self.index.segments.is_empty()
     }
 
-    /// Looks at the segments behind the last one in use.
+    /// Checks the segments after the last one in use.
     fn look_ahead(&self, disk: &mut dyn Disk, tail: &mut LogTail) -> Result<(), StorageError> {
         let first = self.unborn.unwrap_or(self.at.sequence) + 1;
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
-            // A copy that was made file by file may have later ones.
+            // A backup that was copied file by file may contain later segments.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
                 let what = format!("the later segment {name} exists");
@@ -711,7 +713,8 @@ impl Replay<'_> {
                 continue;
             }
             let bytes = read_range(disk, &name, 0, len.min(SEGMENT_LEN_MAX) as usize)?;
-            // Without any segment in use, the log's id is what the first frame says; the start of the chain confirms it.
+            // If no segment is in use, the log id comes from the marker or the first frame. The start of the chain
+            // confirms it.
             let log_id = self
                 .index
                 .log_id
@@ -725,7 +728,7 @@ impl Replay<'_> {
                 Err((offset, what)) => return Err(StorageError::damaged(name, offset, what)),
                 Ok(Tail::Clean) => tail.prepared = Some((sequence, len)),
                 Ok(Tail::Torn { offset, len }) => {
-                    // There may be a torn tail before it: one that was left behind when this segment was opened.
+                    // This may replace an earlier torn tail, which was already discarded when this segment was opened.
                     tail.cut = Some(Cut { file: name.clone(), offset, len });
                     tail.stale.push(name);
                 }
@@ -738,7 +741,7 @@ impl Replay<'_> {
     fn check_marker(&self, tail: &mut LogTail) -> Result<(), StorageError> {
         if let Some(damaged) = &self.index.markers.damaged {
             if tail.cut.is_some() {
-                // The marker that could tell rot from a torn tail is itself gone.
+                // Without a valid marker, corruption cannot be distinguished from a torn tail.
                 return Err(damaged.clone());
             }
             tail.notes.push(format!("{damaged}; the log ends cleanly, so the marker is ignored and will be rewritten"));
@@ -750,7 +753,7 @@ impl Replay<'_> {
             && log_id != marker.log_id
         {
             if self.index.replaced_by().is_some() {
-                // The power went between the new log and the end of the old one's marker.
+                // A crash came after the new log was created and before the old log's marker was removed.
                 tail.stale.push(MARKER_NAME.to_owned());
                 return Ok(());
             }

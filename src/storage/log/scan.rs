@@ -1,16 +1,16 @@
-//! Judging a segment's bytes: pure functions over a slice, which never panic, whatever the bytes are.
+//! Validates the bytes of a segment. These functions do no I/O and never panic on any input.
 //!
-//! Where a frame is not sound, the question is whether it is a *torn tail* (the last write before a power cut, which nobody
-//! was told about: it may be cut) or *rot* (bytes that were durable and have changed: never cut). A tail is torn only if
-//! everything about it fits a write that stopped half-way:
+//! An invalid frame is either a *torn tail* or *corruption*. A torn tail is the unacknowledged last write before a
+//! power failure, and may be discarded. Corruption is a change of durable data, and is never discarded. A tail counts
+//! as torn only if all of the following hold:
 //!
-//! - each of its sectors is what its CRC says or all zero, as it was before; and at least one is all zero;
-//! - behind it there is nothing but zeros: the next frame is only written once this one is durable;
-//! - no later segment continues from behind it, and no durable marker lies behind it (the callers in [`super::read`] look
-//!   at that, since it takes more than this segment).
+//! - Each sector matches its CRC or is still all zero, and at least one is all zero.
+//! - Only zeros follow the frame, because the next frame is written only after this one is durable.
+//! - No later segment or durable marker refers to a position after it. The callers in [`super::read`] check this,
+//!   because it involves other files.
 //!
-//! Frames flagged [`FLAG_UNSYNCED`] were acknowledged before they were durable; of these a power cut may lose any, so
-//! among them a hole is a torn tail too (and how much was lost is told).
+//! Frames flagged [`FLAG_UNSYNCED`] were acknowledged before they were durable, so a power failure may lose any of
+//! them. A hole among them also counts as a torn tail, and the size of the loss is reported.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -30,14 +30,14 @@ pub struct Record<'a> {
     pub payload: &'a [u8],
 }
 
-/// A frame found sound in every respect.
+/// A fully validated frame.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
     /// Its header.
     pub header: FrameHeader,
     /// Byte offset in the segment.
     pub offset: u64,
-    /// The place behind it.
+    /// The position after the frame.
     pub after: Position,
     records: &'a [u8],
 }
@@ -57,7 +57,7 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// The records that stand in `bytes`, which begin at `offset` of their segment.
+    /// Iterates over the records in `bytes`, which start at `offset` in their segment.
     pub(crate) fn new(bytes: &'a [u8], offset: usize) -> Self {
         Self { bytes, offset: offset as u64 }
     }
@@ -77,37 +77,38 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// What stands at a place where a frame may stand.
+/// The result of checking for a frame at an offset.
 #[derive(Clone, Debug)]
 pub enum FrameCheck<'a> {
     /// A frame that continues the log.
     Good(Frame<'a>),
-    /// The first sector is all zero: the log ends here, or the first sector of its last write did not arrive.
+    /// The first sector is all zero: the log ends here, or the first sector of the last write was lost.
     Blank,
-    /// A frame that continues the log and of which some sectors did not arrive.
+    /// A frame that continues the log but has unwritten sectors.
     Torn {
-        /// Offset behind it, had it arrived.
+        /// The offset at which the complete frame would end.
         end: u64,
-        /// Offset of the first sector that did not.
+        /// Offset of the first unwritten sector.
         hole: u64,
         /// It was acknowledged without a sync.
         unsynced: bool,
     },
-    /// Neither what was meant nor what was before.
+    /// Corrupted: neither the intended data nor the previous zeros.
     Bad {
         /// Byte offset in the segment.
         offset: u64,
-        /// What was found.
+        /// A description of the problem.
         what: String,
     },
 }
 
-/// Looks at the frame at `at` of a segment, which is to continue the log `log_id` from `before`.
+/// Checks that the frame at offset `at` is valid and continues the log `log_id` from `before`.
 pub fn check_frame(segment: &[u8], at: usize, log_id: u64, before: Position) -> FrameCheck<'_> {
     check_frame_within(segment, 0, at, log_id, before)
 }
 
-/// As [`check_frame`], of a piece of the segment that begins at `base` and has all of the frame, or all that the segment has.
+/// Like [`check_frame`], for a piece of the segment that starts at `base`. The piece must contain the whole frame or
+/// reach the end of the segment.
 pub(super) fn check_frame_within(
     piece: &[u8],
     base: usize,
@@ -157,7 +158,8 @@ pub(super) fn check_frame_within(
     FrameCheck::Good(Frame { header, offset: at as u64, after, records })
 }
 
-/// Whether a frame header with a sound CRC belongs at this place of this log; else the field that says no.
+/// Checks that a header with a valid CRC belongs at this position of this log. The error holds the offset of the
+/// conflicting field.
 fn header_fits(header: &FrameHeader, at: usize, log_id: u64, before: Position) -> Result<(), (usize, String)> {
     use frame_field::*;
     if header.log_id != log_id {
@@ -183,15 +185,15 @@ fn header_fits(header: &FrameHeader, at: usize, log_id: u64, before: Position) -
     Ok(())
 }
 
-/// Compares each sector with its CRC. The first hole (an all-zero sector that should not be) or, as an error, the first
-/// sector that is neither. Offsets are within the frame.
+/// Compares each sector with its CRC. Returns the first hole (an unexpected all-zero sector), if any. The error is the
+/// first sector that is neither valid nor zero. Offsets are relative to the frame.
 fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usize> {
     let crc_at = match layout.table {
         None => frame_field::TABLE,
         Some((start, len)) => {
             let table = &frame[start..start + len];
             if get_u32(frame, frame_field::TABLE) != crc32fast::hash(table) {
-                // Without its table the frame cannot be judged sector by sector; a hole in the table says torn.
+                // The sectors cannot be checked without the table. A hole in the table means a torn write.
                 let hole = table.chunks(SECTOR_LEN).position(is_zero);
                 return hole.map(|index| Some(start + index * SECTOR_LEN)).ok_or(start);
             }
@@ -211,7 +213,7 @@ fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usi
     Ok(hole)
 }
 
-/// Walks the records' chain and zxids against the header. Offsets are within the records.
+/// Checks the records' CRC chain and zxids against the header. Offsets are relative to `bytes`.
 fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, String)> {
     let (mut chain, mut zxid, mut records, mut at) = (header.chain_before, header.zxid_before, 0u32, 0usize);
     while at < bytes.len() {
@@ -241,22 +243,22 @@ fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, Strin
     Ok(())
 }
 
-/// What lies behind the last sound frame of the last segment.
+/// The state of the last segment after its last valid frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// Zeros to the end of the file: the log ends here and can go on here.
+    /// Zeros up to the end of the file. Appends can continue here.
     Clean,
-    /// A write that did not arrive in full. It may be cut; the log goes on in a new segment.
+    /// A torn write. It may be discarded, and the log continues in a new segment.
     Torn {
-        /// Offset of the first byte that differs from what was meant.
+        /// Offset of the first unwritten data.
         offset: u64,
-        /// Bytes, up to the last one that is not zero, that are cut.
+        /// Number of discarded bytes, up to the last non-zero data.
         len: u64,
     },
 }
 
-/// Judges what stands at `at`, where no sound frame stands, in the last segment of the log; the offset and words of what is
-/// wrong if it is rot.
+/// Classifies the data from `at`, where the valid frames of the last segment end. For corruption, the error holds the
+/// offset and a description.
 pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> Result<Tail, (u64, String)> {
     // A segment that is full to the last block has no tail.
     if at == segment.len() {
@@ -288,8 +290,8 @@ pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> R
     Ok(Tail::Torn { offset, len: (used as u64).saturating_sub(at as u64) })
 }
 
-/// What a segment holds that has no header: it lies ahead of the log, prepared with zeros; or the write that was to open
-/// it did not arrive in full. `before` is the end of the log.
+/// Classifies a segment without a header: either it is preallocated and all zero, or its first write was torn. `before`
+/// is the end of the log.
 pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Position) -> Result<Tail, (u64, String)> {
     if is_zero(segment) {
         return Ok(Tail::Clean);
@@ -297,14 +299,14 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let no_header = "segment contains data but no header";
     let Some(first) = segment.get(..SEGMENT_HEADER_LEN) else { return Err((0, no_header.to_owned())) };
     if !is_zero(first) {
-        // The header is one sector: it arrives whole or not at all, and nothing else is written to its block.
+        // The header is one sector, so it is written atomically. Nothing else is written to its block.
         return Err((0, "corrupted segment header".to_owned()));
     }
     let start = Position { sequence, ..before };
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
         FrameCheck::Good(frame) => {
-            // The header's sector alone is missing. Nothing may stand behind this first frame.
+            // Only the header's sector is missing. No data may follow this first frame.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
@@ -321,19 +323,19 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     }
 }
 
-/// Sound frame headers of this segment behind a place.
+/// The valid frame headers of this segment found after an offset.
 enum Behind {
     Nothing,
     /// All of them acknowledged without a sync.
     Unsynced,
-    /// One was durable before it was acknowledged: its offset.
+    /// The offset of a frame that was synced before it was acknowledged.
     Synced(u64),
 }
 
 fn frames_behind(segment: &[u8], at: usize, log_id: u64, sequence: u64) -> Behind {
     let mut behind = Behind::Nothing;
     for (index, block) in segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1) {
-        // The log id is random and on no wire, so that no client can put such a header into its data.
+        // The log id is random and never sent over the network, so a client cannot forge a header in its data.
         let Some(header) = FrameHeader::decode(block) else { continue };
         if header.log_id == log_id && header.sequence == sequence && header.block as usize == index {
             if header.flags & FLAG_UNSYNCED == 0 {
@@ -352,7 +354,7 @@ mod tests {
 
     const LOG: u64 = 0x1234;
 
-    /// A segment of `frames` frames with one record each; its bytes and the places between them.
+    /// Builds a segment of `frames` frames with one record each. Returns its bytes and the frame boundaries.
     fn segment(record_lens: &[usize], unsynced: bool) -> (Vec<u8>, Vec<Position>) {
         let mut bytes = vec![0; SEGMENT_HEADER_LEN];
         let mut at = Position { sequence: 1, offset: SEGMENT_HEADER_LEN as u64, ..Position::start(LOG, Zxid::ZERO) };

@@ -1,4 +1,4 @@
-//! The state while the log is applied to it.
+//! Applies replayed transactions to the tree and the session table.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(in crate::storage) struct Applied {
     pub(in crate::storage) sessions: BTreeMap<SessionId, i32>,
     pub(in crate::storage) transactions: u64,
     pub(in crate::storage) digest_mismatches: (u64, Option<Zxid>),
-    /// Before this transaction the tree may hold later changes, and digests tell nothing.
+    /// Digests are compared from this zxid on. Before it, the tree may already contain later changes.
     pub(in crate::storage) compares_from: Zxid,
     changes: Vec<Change>,
 }

@@ -1,8 +1,8 @@
-//! A snapshot's bytes. Everything is big endian.
+//! The on-disk format of snapshots. All numbers are big endian.
 //!
-//! The file `snapshot.<zxid, 16 hex digits>` is a row of frames, each a number of whole 4 KiB blocks: one header, frames
-//! with records, one footer, and nothing behind it. It is written under a temporary name (`.tmp` at the end), synced, read
-//! back and checked, and then renamed: a file under its own name is complete, and every fault in it is rot.
+//! The file `snapshot.<zxid, 16 hex digits>` is a series of frames made of whole 4 KiB blocks: one header, record
+//! frames, and a final footer. It is written with the suffix `.tmp`, synced, read back, verified and then renamed. So a
+//! file with its final name is complete, and any error in it is corruption.
 //!
 //! ```text
 //! offset size
@@ -29,7 +29,7 @@
 //!     16    8  access control lists
 //!     24    8  znodes
 //!     32    8  digest of the tree
-//!     40    8  records in all
+//!     40    8  total records
 //! ```
 //!
 //! A record never spans two frames, so that frames can be decoded on several threads.
@@ -42,7 +42,7 @@ const MAGIC_WORD: &[u8; 4] = b"zsnp";
 /// The version written into headers.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// Where a frame's fields stand.
+/// Field offsets in a frame.
 pub mod field {
     /// Magic.
     pub const MAGIC: usize = 0;
@@ -58,20 +58,20 @@ pub mod field {
     pub const NUMBER: usize = OFFSET + 8;
     /// Kind.
     pub const KIND: usize = NUMBER + 4;
-    /// Blocks.
+    /// Number of blocks.
     pub const BLOCKS: usize = KIND + 4;
     /// Bytes of payload.
     pub const PAYLOAD_LEN: usize = BLOCKS + 4;
-    /// Records.
+    /// Number of records.
     pub const RECORDS: usize = PAYLOAD_LEN + 4;
-    /// CRC over the CRCs before.
+    /// CRC over the CRCs of all earlier frames.
     pub const CHAIN: usize = RECORDS + 4;
     /// The payload.
     pub const PAYLOAD: usize = CHAIN + 4;
 }
 
 const INFO_LEN: usize = 48;
-/// Longest frame that a reader believes in: beyond any record that a server accepts.
+/// The longest frame that a reader accepts. It exceeds any record that a server accepts.
 pub const FRAME_LEN_MAX: usize = 1 << 30;
 
 const _: () = assert!(field::PAYLOAD == 56 && field::PAYLOAD + INFO_LEN <= BLOCK_LEN);
@@ -81,28 +81,29 @@ pub fn snapshot_name(zxid: Zxid) -> String {
     format!("snapshot.{:016x}", zxid.0)
 }
 
-/// Name under which it is written.
+/// Name of a snapshot while it is being written.
 pub fn temporary_name(zxid: Zxid) -> String {
     format!("{}.tmp", snapshot_name(zxid))
 }
 
-/// Name of a snapshot of this zxid that is to replace all that is there: complete, but of no meaning until the log that begins
-/// with it is there.
+/// Name of a snapshot that is being installed. Recovery ignores it, even if complete, until the log that starts from it
+/// exists.
 pub fn installed_name(zxid: Zxid) -> String {
     format!("{}.install", snapshot_name(zxid))
 }
 
-/// The zxid in such a name.
+/// Parses the zxid from an `installed_name`.
 pub fn installed_zxid(name: &str) -> Option<Zxid> {
     name.strip_suffix(".install").and_then(snapshot_zxid)
 }
 
-/// Name of a snapshot that recovery found damaged and could do without. It counts no more, and is kept for the operator for a while.
+/// Name of a corrupted snapshot that recovery did not need. It is ignored, but kept for a while for the operator to
+/// inspect.
 pub fn damaged_name(zxid: Zxid) -> String {
     format!("{}.damaged", snapshot_name(zxid))
 }
 
-/// Whether a name is such a one.
+/// Whether `name` is a `damaged_name`.
 pub fn is_damaged(name: &str) -> bool {
     name.strip_suffix(".damaged").is_some_and(|name| snapshot_zxid(name).is_some())
 }
@@ -112,43 +113,43 @@ pub fn is_temporary(name: &str) -> bool {
     name.strip_suffix(".tmp").is_some_and(|name| snapshot_zxid(name).is_some())
 }
 
-/// The zxid in a snapshot's name; nothing if the name is not a snapshot's.
+/// Parses the zxid from a snapshot name. Returns `None` for other names.
 pub fn snapshot_zxid(name: &str) -> Option<Zxid> {
     let digits = name.strip_prefix("snapshot.")?;
     let plain = digits.len() == 16 && digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     if plain { i64::from_str_radix(digits, 16).ok().map(Zxid) } else { None }
 }
 
-/// What a frame is.
+/// The type of a snapshot frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum FrameKind {
-    /// The first.
+    /// The first frame.
     Header = 1,
     /// Holds records.
     Records = 2,
-    /// The last.
+    /// The last frame.
     Footer = 3,
 }
 
-/// What a snapshot holds.
+/// The summary in a snapshot's header and footer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotInfo {
     /// The version's zxid: the last transaction whose effect is in it.
     pub zxid: Zxid,
-    /// Which digest (reference 1.16).
+    /// The version of the digest algorithm (Apache's `DigestCalculator`), or 0 without a digest.
     pub digest_version: u32,
     /// Digest of the tree.
     pub digest: u64,
-    /// Sessions.
+    /// Number of sessions.
     pub sessions: u64,
-    /// Access control lists.
+    /// Number of access control lists.
     pub acls: u64,
-    /// Znodes.
+    /// Number of znodes.
     pub znodes: u64,
 }
 
-/// Lays out a snapshot's frames one behind the other.
+/// Encodes the frames of a snapshot in order.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     log_id: u64,
@@ -160,12 +161,12 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// A writer of nothing yet.
+    /// Creates a writer at the start of the file.
     pub fn new(log_id: u64, info: SnapshotInfo) -> Self {
         Self { log_id, info, offset: 0, number: 0, records: 0, chain: crc32fast::Hasher::new() }
     }
 
-    /// Where the next frame goes.
+    /// File offset of the next frame.
     pub fn offset(&self) -> u64 {
         self.offset
     }
@@ -232,10 +233,10 @@ impl SnapshotWriter {
     }
 }
 
-/// A frame found sound in itself and in its place.
+/// A frame whose contents and position are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameInfo {
-    /// What it is.
+    /// The frame type.
     pub kind: FrameKind,
     /// Its length in bytes.
     pub len: usize,
@@ -245,7 +246,7 @@ pub struct FrameInfo {
     pub records: u32,
 }
 
-/// Follows a snapshot's frames and judges them: identity, place, order, totals.
+/// Validates the frames of a snapshot in sequence: identity, offset, order and totals.
 #[derive(Clone, Debug)]
 pub struct SnapshotJudge {
     zxid: Zxid,
@@ -259,24 +260,24 @@ pub struct SnapshotJudge {
 }
 
 impl SnapshotJudge {
-    /// For a file whose name says `zxid`. Nothing outside says which log it is of, so the first frame does.
+    /// Creates a validator for the file named after `zxid`. The log id is taken from the first frame.
     pub fn new(zxid: Zxid) -> Self {
         let info = SnapshotInfo { zxid, ..SnapshotInfo::default() };
         let chain = crc32fast::Hasher::new();
         Self { zxid, log_id: None, offset: 0, number: 0, records: 0, chain, info, ended: false }
     }
 
-    /// Where the next frame stands.
+    /// File offset of the next frame.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// What the header said; only the zxid before it was read.
+    /// The header's contents. Until the header is read, only the zxid is set.
     pub fn info(&self) -> SnapshotInfo {
         self.info
     }
 
-    /// Which log it is of, once the header was read.
+    /// The log id, once the header has been read.
     pub fn log_id(&self) -> Option<u64> {
         self.log_id
     }
@@ -291,7 +292,7 @@ impl SnapshotJudge {
         self.ended
     }
 
-    /// How long the next frame is, from its first bytes; what is wrong if that cannot be a frame's length.
+    /// Reads the length of the next frame from its first bytes. Fails if they cannot start a frame.
     pub fn frame_len(&self, start: &[u8]) -> Result<usize, &'static str> {
         use field::*;
         let Some(start) = start.get(..PAYLOAD) else { return Err("the file ends before its footer") };
@@ -305,7 +306,7 @@ impl SnapshotJudge {
         Ok(len)
     }
 
-    /// Judges the next frame, given whole.
+    /// Validates the next frame, which must be complete.
     pub fn frame(&mut self, frame: &[u8]) -> Result<FrameInfo, (u64, &'static str)> {
         use field::*;
         let at = |field: usize| self.offset + field as u64;

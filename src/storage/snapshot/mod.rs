@@ -1,7 +1,7 @@
 //! Snapshots: the exact contents of one version of the tree, in one file.
 //!
-//! [`mod@format`] holds the tables and the writing and judging of single frames, [`read`] walks a file. Writing is
-//! [`super::core`]'s, in slices between batches; what the records mean is `image`'s.
+//! [`mod@format`] defines the layout and encodes and validates single frames. [`read`] reads a file. [`super::core`]
+//! writes snapshots in slices between batches, and `image` defines the records.
 
 pub mod format;
 pub mod read;
@@ -11,25 +11,26 @@ pub use read::{SnapshotFrame, SnapshotReader};
 
 use crate::ids::Zxid;
 
-/// How many bytes of records a snapshot's frame holds, unless a single record is longer. It is also the slice in which
-/// snapshots are written: the log waits for at most one, which takes less than 100 us to put together. With its header and a last
-/// record of usual length it fills whole blocks.
+/// Target bytes of records per snapshot frame; a long record may exceed it. Snapshots are written in slices of this
+/// size. An append waits for at most one slice, which takes less than 100 µs to build. With its header and a typical
+/// last record, a slice fills whole blocks.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
-/// Gives out the contents of one version, which must not change meanwhile.
+/// Supplies the records of one version, which must not change while it is read.
 pub trait SnapshotSource: Send {
-    /// What is to be written: the version's zxid, how many records of each kind, the tree's digest.
+    /// The version's zxid, the number of records of each kind, and the tree digest.
     fn info(&self) -> SnapshotInfo;
-    /// Appends whole records to `out`, at least one if any is left, until it holds `budget` bytes or there are no more;
-    /// how many were added. 0 says that there are no more.
+    /// Appends whole records to `out` until it holds `budget` bytes or none are left. Returns the number added, which
+    /// is 0 only at the end.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
-    /// Of a state to install: whether it has nothing of what it replaces. That is then kept, rather than a state that was replaced before.
+    /// For an installation: whether this snapshot is unrelated to the state it replaces. If so, that state is kept
+    /// instead of any state replaced earlier.
     fn is_of_another_history(&self) -> bool {
         false
     }
 }
 
-/// What became of a snapshot.
+/// The summary of a completed snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotDone {
     /// The version's zxid.

@@ -1,5 +1,5 @@
-//! Reading a snapshot frame by frame. Each frame is judged as it is read and owns its bytes, so that several threads can
-//! decode them.
+//! Reads and validates a snapshot frame by frame. Each frame owns its bytes, so several threads can decode frames in
+//! parallel.
 
 use super::format::{FrameKind, SnapshotInfo, SnapshotJudge, field, snapshot_name};
 use crate::ids::Zxid;
@@ -9,9 +9,9 @@ use crate::storage::log::read::read_full;
 
 /// How much is read ahead at a time.
 const READ_LEN: usize = 256 << 10;
-/// The same for those who read beside other work.
+/// The read-ahead for background reads that run alongside other work.
 const FEED_LEN: usize = 64 << 10;
-/// So many frames' memory is kept for the next, of those that are no longer than [`READ_LEN`].
+/// Maximum number of frame buffers kept for reuse. Buffers longer than [`READ_LEN`] are not kept.
 const SPARE_FRAMES_MAX: usize = 64;
 
 /// A frame with records.
@@ -19,9 +19,9 @@ const SPARE_FRAMES_MAX: usize = 64;
 pub struct SnapshotFrame {
     /// Byte offset in the file.
     pub offset: u64,
-    /// How many records.
+    /// Number of records.
     pub records: u32,
-    /// Where they stand in `bytes`.
+    /// Length of the records in `bytes`.
     payload_len: usize,
     bytes: Vec<u8>,
 }
@@ -33,17 +33,17 @@ impl SnapshotFrame {
     }
 }
 
-/// Reads one snapshot. Closing it is the caller's: [`Self::close`].
+/// Reads one snapshot. The caller must call [`Self::close`].
 #[derive(Debug)]
 pub struct SnapshotReader {
     name: String,
     file: FileId,
     judge: SnapshotJudge,
-    /// Bytes read and not yet judged; they begin at the judge's offset.
+    /// The read-ahead buffer. `ahead[used..]` starts at the offset of `judge`.
     ahead: Vec<u8>,
-    /// How many of them were judged already.
+    /// Number of bytes in `ahead` that are already validated.
     used: usize,
-    /// Of a frame that nobody needs any more, for the next.
+    /// Buffers of recycled frames.
     spare: Vec<Vec<u8>>,
 }
 
@@ -51,12 +51,12 @@ impl SnapshotReader {
     /// Opens the snapshot of the version at `zxid` and reads its header.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] if the header is not sound.
+    /// [`StorageError::Damaged`] if the header is not valid.
     pub fn open(disk: &mut dyn Disk, zxid: Zxid) -> Result<Self, StorageError> {
         Self::open_named(disk, &snapshot_name(zxid), zxid)
     }
 
-    /// As [`Self::open`], of a file that has another name.
+    /// Like [`Self::open`], with an explicit file name.
     pub(crate) fn open_named(disk: &mut dyn Disk, name: &str, zxid: Zxid) -> Result<Self, StorageError> {
         let file = disk.open(name)?;
         let mut reader = Self::of_file(name.to_owned(), file, zxid);
@@ -69,7 +69,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Which log the snapshot in a file was taken of; `None` if its header is damaged.
+    /// The log id of a snapshot file, or `None` if its header is corrupted.
     pub(crate) fn log_of(disk: &mut dyn Disk, name: &str, zxid: Zxid) -> Result<Option<u64>, StorageError> {
         match Self::open_named(disk, name, zxid) {
             Ok(reader) => {
@@ -87,12 +87,12 @@ impl SnapshotReader {
         Self { name, file, judge: SnapshotJudge::new(zxid), ahead: Vec::new(), used: 0, spare: Vec::new() }
     }
 
-    /// What the header says.
+    /// The header's contents.
     pub fn info(&self) -> SnapshotInfo {
         self.judge.info()
     }
 
-    /// Which log it was taken of.
+    /// The id of the log that the snapshot belongs to.
     pub fn log_id(&self) -> Option<u64> {
         self.judge.log_id()
     }
@@ -102,20 +102,20 @@ impl SnapshotReader {
         &self.name
     }
 
-    /// Bytes judged so far.
+    /// Bytes validated so far.
     pub fn offset(&self) -> u64 {
         self.judge.offset()
     }
 
-    /// Whether everything was read and found sound.
+    /// Whether everything was read and found valid.
     pub fn is_complete(&self) -> bool {
         self.judge.is_complete()
     }
 
-    /// The next frame with records; nothing behind the last, and then the snapshot is known to be whole.
+    /// Reads the next record frame. `None` means that the snapshot has ended and is complete and valid.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] at the first thing that is not as it was written.
+    /// [`StorageError::Damaged`] at the first corruption.
     pub fn next_frame(&mut self, disk: &mut dyn Disk) -> Result<Option<SnapshotFrame>, StorageError> {
         if self.judge.is_complete() {
             return Ok(None);
@@ -131,8 +131,8 @@ impl SnapshotReader {
         Ok(None)
     }
 
-    /// What has to be read before the next frame can be judged, of a file of this length: where, and how much, in whole blocks.
-    /// Nothing if it is here, or if the file ends. For those who must not wait for the disk in a read: they bring the bytes with
+    /// The offset and length, in whole blocks, of the read needed to validate the next frame. `None` if the frame is
+    /// buffered or the file ends. Callers that must not block do this read themselves and pass the data to
     /// [`Self::feed`].
     ///
     /// # Errors
@@ -149,14 +149,14 @@ impl SnapshotReader {
         Ok((!self.is_complete() && lacking > 0 && left > 0).then(|| (at, lacking.max(FEED_LEN).min(left))))
     }
 
-    /// Takes the bytes that it wanted.
+    /// Supplies the bytes that `wants` asked for.
     pub(crate) fn feed(&mut self, bytes: &[u8]) {
         self.ahead.drain(..self.used);
         self.used = 0;
         self.ahead.extend_from_slice(bytes);
     }
 
-    /// Reads on by one frame, whatever it is.
+    /// Advances by one frame of any kind.
     pub(crate) fn next_frame_or_header(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if self.judge.offset() == 0 {
             self.next_frame_of_any_kind(disk).map(|_| ())
@@ -191,7 +191,8 @@ impl SnapshotReader {
         self.ahead.drain(..self.used);
         self.used = 0;
         let have = self.ahead.len();
-        // No more than the file holds: a length out of a damaged frame must not make us reserve it, nor a small file a slice.
+        // Cap the buffer at the file size, so that neither a corrupted length nor a small file causes a large
+        // allocation.
         let left = disk.len(self.file)?.saturating_sub(self.judge.offset());
         let want = len.max(READ_LEN).min(usize::try_from(left).unwrap_or(usize::MAX)).max(have);
         self.ahead.resize(want, 0);
@@ -200,7 +201,7 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Takes a frame back that nobody needs any more: its memory is used for the next.
+    /// Takes back a frame so that its buffer can be reused.
     pub fn recycle(&mut self, frame: SnapshotFrame) {
         if self.spare.len() < SPARE_FRAMES_MAX && frame.bytes.capacity() <= READ_LEN {
             self.spare.push(frame.bytes);
