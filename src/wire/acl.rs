@@ -1,8 +1,8 @@
-//! Access control lists, kept as the bytes that travel.
+//! Access control lists, stored in their wire encoding.
 //!
-//! Nearly every znode of an installation has one of a handful of lists, and a list passes from the request through the
-//! transaction into the log unchanged. So a list is its own encoding: comparing, interning and copying need no decoding and no
-//! allocation; only a check that has to look inside iterates.
+//! Nearly all znodes share a handful of lists, and a list passes unchanged from the request into the log. Keeping it
+//! encoded lets the server compare, intern and copy it without decoding or allocating. Only checks that need the
+//! entries iterate over it.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -25,62 +25,62 @@ impl Perms {
     pub const DELETE: Self = Self(8);
     /// Set the access control list.
     pub const ADMIN: Self = Self(16);
-    /// All of them.
+    /// All permissions.
     pub const ALL: Self = Self(31);
 
-    /// The bits of both.
+    /// The union of both sets.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Whether any bit of `wanted` is in it, which is how ZooKeeper tests.
+    /// Whether any bit of `wanted` is set. ZooKeeper checks permissions this way.
     pub const fn intersects(self, wanted: Self) -> bool {
         self.0 & wanted.0 != 0
     }
 }
 
-/// Who: a scheme and an id in it (`org.apache.zookeeper.data.Id`).
+/// An identity: a scheme and an id within it (`org.apache.zookeeper.data.Id`).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Id<'a> {
     /// "world", "digest", "ip", "auth", "super", "x509", "sasl" ...
     pub scheme: Cow<'a, str>,
-    /// In the form that the scheme asks for.
+    /// The id, in the format of the scheme.
     pub id: Cow<'a, str>,
 }
 
 impl<'a> Id<'a> {
-    /// From two strings.
+    /// Creates an identity without validating it.
     pub fn new(scheme: impl Into<Cow<'a, str>>, id: impl Into<Cow<'a, str>>) -> Self {
         Self { scheme: scheme.into(), id: id.into() }
     }
 
-    /// Everybody.
+    /// `world:anyone`, which matches every client.
     pub const fn anyone() -> Id<'static> {
         Id { scheme: Cow::Borrowed("world"), id: Cow::Borrowed("anyone") }
     }
 
-    /// The same, with this one's strings.
+    /// A copy that borrows the strings.
     pub fn borrowed(&self) -> Id<'_> {
         Id { scheme: Cow::Borrowed(&self.scheme), id: Cow::Borrowed(&self.id) }
     }
 
-    /// How many bytes it takes.
+    /// Encoded length in bytes.
     pub fn encoded_len(&self) -> usize {
         8 + self.scheme.len() + self.id.len()
     }
 
-    /// With strings of its own.
+    /// Converts to an identity that owns its strings.
     pub fn into_owned(self) -> Id<'static> {
         Id { scheme: Cow::Owned(self.scheme.into_owned()), id: Cow::Owned(self.id.into_owned()) }
     }
 
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { scheme: reader.ustring()?, id: reader.ustring()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_ustring(&self.scheme);
         out.put_ustring(&self.id);
@@ -90,14 +90,15 @@ impl<'a> Id<'a> {
 /// An entry of a list.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Acl<'a> {
-    /// What is allowed.
+    /// The granted permissions.
     pub perms: Perms,
-    /// Who has them.
+    /// The identity that they are granted to.
     pub id: Id<'a>,
 }
 
 impl<'a> Acl<'a> {
-    /// Reads it. A null id in a scheme that looks at ids is an error: Java stumbles over it while it checks the list.
+    /// Decodes an entry. A null id is an error in schemes that use the id, because Apache throws an exception when it
+    /// validates such a list.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let perms = Perms(reader.i32()?);
         let scheme = reader.ustring()?;
@@ -113,7 +114,7 @@ impl<'a> Acl<'a> {
         4 + id.encoded_len()
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.perms.0);
         self.id.encode(out);
@@ -125,14 +126,14 @@ impl<'a> Acl<'a> {
 pub struct AclList<'a>(Cow<'a, [u8]>);
 
 impl<'a> AclList<'a> {
-    /// `world:anyone` may do everything: what nearly every client sends.
+    /// All permissions for `world:anyone`. Nearly every client sends this list.
     pub const OPEN: AclList<'static> =
         AclList(Cow::Borrowed(b"\x00\x00\x00\x01\x00\x00\x00\x1f\x00\x00\x00\x05world\x00\x00\x00\x06anyone"));
     /// `world:anyone` may read.
     pub const READ_ONLY: AclList<'static> =
         AclList(Cow::Borrowed(b"\x00\x00\x00\x01\x00\x00\x00\x01\x00\x00\x00\x05world\x00\x00\x00\x06anyone"));
 
-    /// From entries.
+    /// Encodes `entries` as a list.
     pub fn from_entries<'b>(entries: impl ExactSizeIterator<Item = &'b Acl<'b>>) -> AclList<'static> {
         let mut out = Vec::with_capacity(64);
         out.put_len(entries.len());
@@ -140,7 +141,8 @@ impl<'a> AclList<'a> {
         AclList(Cow::Owned(out))
     }
 
-    /// Reads it; checks that every entry is whole. Invalid UTF-8 is replaced, as in Java, so that what is stored is text.
+    /// Decodes a list and checks that every entry is complete. Invalid UTF-8 is replaced, as in Java, so stored lists
+    /// contain valid text.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let start = reader.rest();
         let mut is_text = true;
@@ -157,7 +159,7 @@ impl<'a> AclList<'a> {
         Ok(AclList::from_entries(entries.iter()))
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_bytes(&self.0);
     }
@@ -184,7 +186,7 @@ impl<'a> AclList<'a> {
         (0..count).map(move |_| Acl::decode(&mut reader).expect("an AclList is checked when it is made"))
     }
 
-    /// Its entries, each with its place for [`Self::name_at`].
+    /// The entries, each with its byte offset for [`Self::name_at`].
     ///
     /// # Panics
     /// If it is longer than 4 GB.
@@ -198,7 +200,7 @@ impl<'a> AclList<'a> {
         })
     }
 
-    /// Scheme and id of the entry at a place of [`Self::places`], without a look at the text.
+    /// Scheme and id of the entry at an offset from [`Self::places`], without UTF-8 validation.
     pub fn name_at(&self, place: u32) -> (&[u8], &[u8]) {
         let mut reader = Reader::new(&self.0[place as usize + 4..]);
         let mut text = || reader.buffer().expect("an AclList is checked when it is made").unwrap_or_default();
@@ -210,7 +212,7 @@ impl<'a> AclList<'a> {
         AclList(Cow::Borrowed(&self.0))
     }
 
-    /// With bytes of its own.
+    /// Converts to a list that owns its bytes.
     pub fn into_owned(self) -> AclList<'static> {
         AclList(Cow::Owned(self.0.into_owned()))
     }

@@ -1,4 +1,5 @@
-//! The handshake that opens a session, outside the header scheme (`ConnectRequest`, `ConnectResponse`).
+//! The handshake that opens a session (`ConnectRequest`, `ConnectResponse`). Its frames have no request or reply
+//! header.
 
 use super::jute::{DecodeError, Put, Reader};
 use crate::ids::{SessionId, Zxid};
@@ -14,21 +15,21 @@ pub const PASSWORD_LEN: usize = 16;
 pub struct ConnectRequest<'a> {
     /// Always 0 so far.
     pub protocol_version: i32,
-    /// The newest state that the client has seen: a server behind it must refuse.
+    /// The newest zxid that the client has seen. A server that lags behind it must reject the connection.
     pub last_zxid_seen: Zxid,
     /// The session timeout it asks for, in milliseconds.
     pub timeout_ms: i32,
-    /// The session to go on with; [`SessionId::NONE`] for a new one.
+    /// The session to resume, or [`SessionId::NONE`] for a new one.
     pub session: SessionId,
-    /// Its password. Any length may come; only the right 16 bytes are right.
+    /// The session password. A client may send any length, but only the correct 16 bytes are accepted.
     pub password: &'a [u8],
-    /// Whether a read-only server will do. `None` from old clients, which must be answered without the byte
-    /// (ZOOKEEPER-4814).
+    /// Whether the client accepts a read-only server. Old clients omit this byte, and the response must then omit it
+    /// too (ZOOKEEPER-4814).
     pub read_only: Option<bool>,
 }
 
 impl<'a> ConnectRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
             protocol_version: reader.i32()?,
@@ -40,7 +41,7 @@ impl<'a> ConnectRequest<'a> {
         })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.protocol_version);
         out.put_i64(self.last_zxid_seen.0);
@@ -53,7 +54,8 @@ impl<'a> ConnectRequest<'a> {
     }
 }
 
-/// Its answer. A timeout of 0 with no session refuses: the session is gone or the password wrong.
+/// The handshake response. A timeout of 0 with no session is a rejection: the session has ended or the password is
+/// wrong.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectResponse {
     /// Always 0 so far.
@@ -69,7 +71,7 @@ pub struct ConnectResponse {
 }
 
 impl ConnectResponse {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             protocol_version: reader.i32()?,
@@ -83,7 +85,7 @@ impl ConnectResponse {
         })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.protocol_version);
         out.put_i32(self.timeout_ms);

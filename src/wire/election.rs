@@ -1,11 +1,14 @@
-//! The bytes of the election port: the handshake of its connections, their frames, and the notification in each frame.
+//! The wire format of the election port: handshake, frames and notifications.
 //!
-//! Dialer: [`Hello`], then frames both ways; whether the connection may stay is decided by the two server ids
-//! (`server::peers`). Everything read here came from a socket: any bytes give a value or an error, lengths are
-//! checked before anything is allocated. Lenient exactly where Apache's server is, as its older versions are still on the
-//! other side during an upgrade: a bare server id for a handshake (3.4), notifications of 28 and 40 bytes, bytes behind the
-//! end. Sources: `QuorumCnxManager` (`InitialMessage.parse`, `RecvWorker`), `FastLeaderElection` (`Messenger.WorkerReceiver`,
-//! `buildMsg`).
+//! The dialer sends a [`Hello`], then both sides send frames. The two server ids decide whether the connection stays
+//! open (`server::peers`). All input is untrusted: any bytes yield a value or an error, and lengths are checked before
+//! allocating.
+//!
+//! Decoding is exactly as lenient as Apache's, because peers may run older versions during an upgrade. It accepts a
+//! bare server id as the handshake (3.4), notifications of 28 and 40 bytes, and trailing bytes.
+//!
+//! Sources: `QuorumCnxManager` (`InitialMessage.parse`, `RecvWorker`), `FastLeaderElection`
+//! (`Messenger.WorkerReceiver`, `buildMsg`).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -14,24 +17,24 @@ use thiserror::Error;
 use super::jute::{DecodeError, Put, Reader};
 use crate::ids::{ServerId, Zxid};
 
-/// Handshake with one address; what everyone since 3.5.0 understands.
+/// Handshake with one address, understood by all versions since 3.5.0.
 pub const HELLO_V1: i64 = -65536;
 /// Handshake with several addresses; 3.6.0 and later, and sent only with `multiAddress.enabled` (ZOOKEEPER-3720).
 pub const HELLO_V2: i64 = -65535;
-/// Most bytes of the addresses in a handshake.
+/// Maximum total length of the addresses in a handshake, in bytes.
 pub const HELLO_ADDRESSES_MAX: usize = 2048;
 /// Longest payload of a frame.
 pub const FRAME_MAX: usize = 512 * 1024;
-/// What an observer without an id of its own sends as its server id.
+/// The server id sent by an observer that has no id of its own.
 pub const ANONYMOUS_OBSERVER: ServerId = ServerId(i64::MAX);
-/// The version of notifications that are written here.
+/// The notification version that this server sends.
 pub const NOTIFICATION_VERSION: i32 = 2;
 
-/// Why bytes of the election port are not what they should be; the connection is of no use any more, except after
-/// a bad [`Notification`], which is only dropped.
+/// Malformed input on the election port. A bad [`Notification`] is only dropped. After any other error the connection
+/// must be closed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ElectionDecodeError {
-    /// A negative first number that is no version of the handshake.
+    /// The first number is negative but not a known handshake version.
     #[error("unknown handshake version {0}")]
     HelloVersion(i64),
     /// The addresses of a handshake have an impossible length.
@@ -43,18 +46,18 @@ pub enum ElectionDecodeError {
     /// A frame has an impossible length.
     #[error("invalid frame length {0}; 1 to {FRAME_MAX} bytes are allowed")]
     FrameLength(i32),
-    /// A notification is shorter than its version is.
+    /// A notification is shorter than its version requires.
     #[error("a notification of {0} bytes is too short")]
     Short(usize),
     /// The configuration in a notification has an impossible length.
     #[error("invalid configuration length {0} in notification")]
     ConfigLength(i32),
-    /// The number names no state of a server.
+    /// The server state is unknown.
     #[error("unknown server state {0}")]
     State(i32),
 }
 
-/// Whether a host, without brackets, names every address of a machine: `0.0.0.0`, `::` in any spelling.
+/// Whether `host`, without brackets, is a wildcard address: `0.0.0.0`, or `::` in any notation.
 pub fn is_wildcard(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|address| match address {
         IpAddr::V4(address) => address == Ipv4Addr::UNSPECIFIED,
@@ -67,7 +70,7 @@ pub fn is_wildcard(host: &str) -> bool {
 /// Which form a handshake has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HelloForm {
-    /// The bare server id of 3.4; read only.
+    /// The bare server id of 3.4. This server accepts it but does not send it.
     BareId,
     /// One address.
     V1,
@@ -75,24 +78,24 @@ pub enum HelloForm {
     V2,
 }
 
-/// Who dialled, and where it can be dialled back.
+/// The handshake: the dialer's id and the addresses for connecting back to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
     /// Its form.
     pub form: HelloForm,
     /// The dialer.
     pub server: ServerId,
-    /// Its election addresses, hosts without brackets. When read: without wildcards, so it can be empty, which means that
-    /// the configuration has to know the address.
+    /// The dialer's election addresses, with hosts without brackets. Decoding drops wildcards. If no address remains,
+    /// the receiver must use the one in its configuration.
     pub addresses: Vec<(String, u16)>,
 }
 
 impl Hello {
-    /// Reads a handshake from the start of `bytes`: it and its length, or `None` if there are too few bytes so far. The bytes
-    /// behind it are frames (or, with quorum SASL, the authentication).
+    /// Decodes a handshake from the start of `bytes`. Returns it with its length, or `None` if more bytes are needed.
+    /// Frames follow the handshake or, with quorum SASL, the authentication does.
     ///
     /// # Errors
-    /// If it is none. An incomplete one that can only become an error is an error at once.
+    /// If the handshake is malformed. An incomplete one fails as soon as it can no longer become valid.
     pub fn read(bytes: &[u8]) -> Result<Option<(Self, usize)>, ElectionDecodeError> {
         let mut reader = Reader::new(bytes);
         let Ok(version) = reader.i64() else { return Ok(None) };
@@ -113,7 +116,7 @@ impl Hello {
         let Ok(text) = reader.bytes(len) else { return Ok(None) };
         let text = String::from_utf8_lossy(text);
         let mut addresses = Vec::new();
-        // As Java's split: what is empty at the end does not count, what is empty elsewhere is a bad address.
+        // Like Java's `split`: trailing empty items are ignored, and other empty items are invalid addresses.
         for word in text.trim_end_matches('|').split('|') {
             let (host, port) = host_and_port(word).ok_or_else(|| ElectionDecodeError::Address(word.to_owned()))?;
             if !is_wildcard(host) {
@@ -123,10 +126,10 @@ impl Hello {
         Ok(Some((Self { form, server: ServerId(server), addresses }, bytes.len() - reader.rest().len())))
     }
 
-    /// Appends it; a V1 or a bare id holds only what it has room for.
+    /// Appends the handshake to `out`. V1 includes only the first address, and a bare id includes none.
     ///
     /// # Panics
-    /// Without an address, or with addresses longer than a handshake can be: the configuration's reader sees to that.
+    /// If there is no address, or the addresses are too long for a handshake. The configuration parser rules out both.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let version = match self.form {
             HelloForm::BareId => return out.put_i64(self.server.0),
@@ -161,7 +164,7 @@ fn host_and_port(word: &str) -> Option<(&str, u16)> {
 /// The payload of the first frame in `bytes` and the length of the whole frame, or `None` if it is not complete.
 ///
 /// # Errors
-/// If its length is impossible: then the connection has to be closed.
+/// If the length is invalid. The caller must then close the connection.
 pub fn read_frame(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, ElectionDecodeError> {
     let mut reader = Reader::new(bytes);
     let Ok(length) = reader.i32() else { return Ok(None) };
@@ -181,16 +184,16 @@ pub fn put_frame(payload: &[u8], out: &mut Vec<u8>) {
     out.put_buffer(Some(payload));
 }
 
-/// What a server is doing, as notifications say it.
+/// The state of a server, as sent in notifications.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ServerState {
-    /// It looks for a leader.
+    /// Looking for a leader.
     Looking,
-    /// It follows with a vote.
+    /// Following as a voter.
     Following,
-    /// It leads.
+    /// Acting as the leader.
     Leading,
-    /// It follows without a vote.
+    /// Following as a non-voting member.
     Observing,
 }
 
@@ -215,16 +218,16 @@ impl ServerState {
     }
 }
 
-/// A vote on its way: who the sender wants to lead, or knows to lead.
+/// An election message: the sender's vote, or the established leader that it knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Notification {
     /// The sender's state.
     pub state: ServerState,
-    /// Its candidate or leader; `i64::MIN` from an observer that looks.
+    /// The sender's candidate or leader. An observer that is looking sends `i64::MIN`.
     pub leader: ServerId,
-    /// The last zxid in that server's log; -1 says that it lost its data and must not be believed.
+    /// The last zxid in that server's log. -1 means that it lost its data and must not be trusted.
     pub zxid: Zxid,
-    /// The sender's round of elections.
+    /// The sender's election round.
     pub election_epoch: i64,
     /// The epoch of the candidate's history, or of the established leader.
     pub peer_epoch: i64,
@@ -239,10 +242,10 @@ impl Notification {
     ///
     /// | bytes | from | |
     /// |---|---|---|
-    /// | 28 | up to 3.3 | no peer epoch: it is the one of the zxid; version 0 |
-    /// | 36 | 3.4.0 to 3.4.5 | an error, as for Apache's server since 3.5: it has no version where one is looked for |
-    /// | 40 | 3.4.6 to 3.4.14 | version 1, which counts as 0 |
-    /// | 44 + n | 3.5.0 and later | version 2 with a configuration; bytes behind it are ignored |
+    /// | 28 | up to 3.3 | version 0; the peer epoch is taken from the zxid |
+    /// | 36 | 3.4.0 to 3.4.5 | rejected, as by Apache since 3.5, because the version field is missing |
+    /// | 40 | 3.4.6 to 3.4.14 | version 1, treated as 0 |
+    /// | 44 + n | 3.5.0 and later | version 2 with a configuration; trailing bytes are ignored |
     ///
     /// # Errors
     /// If it is none of these. Apache's server drops such a message and keeps the connection.
@@ -272,12 +275,12 @@ impl Notification {
             // Always UTF-8 (ZOOKEEPER-4787): the platform's charset would garble host names between machines.
             config = Some(String::from_utf8_lossy(text).into_owned());
         }
-        // Last, so that a short message is called short whatever its state is.
+        // Checked last, so that a short message is reported as short regardless of its state.
         let state = ServerState::of(state).ok_or(ElectionDecodeError::State(state))?;
         Ok(Self { state, leader, zxid, election_epoch, peer_epoch, version, config })
     }
 
-    /// Appends its payload in version [`NOTIFICATION_VERSION`], whatever its own version is.
+    /// Appends the payload in version [`NOTIFICATION_VERSION`], regardless of `self.version`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.state.number());
         out.put_i64(self.leader.0);

@@ -1,8 +1,8 @@
-//! The error codes of ZooKeeper's wire (Apache's `KeeperException.Code`).
+//! The error codes of the client protocol (Apache's `KeeperException.Code`).
 
 use std::fmt;
 
-/// What a reply header's `err` says; 0 is success.
+/// The `err` field of a reply header. 0 means success.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(transparent)]
 pub struct ErrorCode(pub i32);
@@ -28,7 +28,7 @@ codes! {
     OK = 0, "OK";
     /// A failure of the server itself, such as a full disk.
     SYSTEM_ERROR = -1, "SYSTEMERROR";
-    /// An operation of a failed multi that was not the one that failed.
+    /// Another operation of the same multi failed.
     RUNTIME_INCONSISTENCY = -2, "RUNTIMEINCONSISTENCY";
     /// Data inconsistency.
     DATA_INCONSISTENCY = -3, "DATAINCONSISTENCY";
@@ -36,7 +36,7 @@ codes! {
     CONNECTION_LOSS = -4, "CONNECTIONLOSS";
     /// The request could not be decoded.
     MARSHALLING_ERROR = -5, "MARSHALLINGERROR";
-    /// The operation is unknown or switched off.
+    /// The operation is unknown or disabled.
     UNIMPLEMENTED = -6, "UNIMPLEMENTED";
     /// The operation took too long.
     OPERATION_TIMEOUT = -7, "OPERATIONTIMEOUT";
@@ -46,13 +46,13 @@ codes! {
     UNKNOWN_SESSION = -12, "UNKNOWNSESSION";
     /// No quorum of the new configuration is connected.
     NEW_CONFIG_NO_QUORUM = -13, "NEWCONFIGNOQUORUM";
-    /// Another reconfiguration is under way.
+    /// Another reconfiguration is in progress.
     RECONFIG_IN_PROGRESS = -14, "RECONFIGINPROGRESS";
     /// The znode does not exist.
     NO_NODE = -101, "NONODE";
     /// The client's identities do not have the permission.
     NO_AUTH = -102, "NOAUTH";
-    /// The version given is not the present one.
+    /// The expected version does not match the current one.
     BAD_VERSION = -103, "BADVERSION";
     /// An ephemeral znode cannot have children.
     NO_CHILDREN_FOR_EPHEMERALS = -108, "NOCHILDRENFOREPHEMERALS";
@@ -66,9 +66,9 @@ codes! {
     INVALID_CALLBACK = -113, "INVALIDCALLBACK";
     /// The access control list is empty or names an unknown scheme or a malformed id.
     INVALID_ACL = -114, "INVALIDACL";
-    /// Authentication failed; the connection is closed behind it.
+    /// Authentication failed. The connection is closed after this reply.
     AUTH_FAILED = -115, "AUTHFAILED";
-    /// The session lives on another connection by now.
+    /// The session has moved to another connection.
     SESSION_MOVED = -118, "SESSIONMOVED";
     /// A write on a read-only server.
     NOT_READ_ONLY = -119, "NOTREADONLY";
@@ -78,7 +78,7 @@ codes! {
     NO_WATCHER = -121, "NOWATCHER";
     /// The request timed out on the client; never sent, used by clients.
     REQUEST_TIMEOUT = -122, "REQUESTTIMEOUT";
-    /// Reconfiguration is switched off.
+    /// Reconfiguration is disabled.
     RECONFIG_DISABLED = -123, "RECONFIGDISABLED";
     /// The session was closed because it must authenticate with SASL and did not.
     SESSION_CLOSED_REQUIRE_SASL_AUTH = -124, "SESSIONCLOSEDREQUIRESASLAUTH";

@@ -1,17 +1,17 @@
-//! The headers before every request and every answer.
+//! Request and reply headers.
 
 use super::error_code::ErrorCode;
 use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
 use crate::ids::Zxid;
 
-/// The number that a client gives its request, so that it knows the answer. Negative ones are reserved.
+/// The request id that a client chooses to match replies to requests. Negative values are reserved.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(transparent)]
 pub struct Xid(pub i32);
 
 impl Xid {
-    /// A watch event, which answers nothing.
+    /// A watch event, which is not a reply to any request.
     pub const NOTIFICATION: Self = Self(-1);
     /// A ping.
     pub const PING: Self = Self(-2);
@@ -21,52 +21,52 @@ impl Xid {
     pub const SET_WATCHES: Self = Self(-8);
 }
 
-/// Before every request.
+/// The header of every request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestHeader {
-    /// The client's number for it.
+    /// The client's request id.
     pub xid: Xid,
-    /// What it asks for.
+    /// The requested operation.
     pub op: OpCode,
 }
 
 impl RequestHeader {
-    /// Its length on the wire.
+    /// Encoded length in bytes.
     pub const LEN: usize = 8;
 
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { xid: Xid(reader.i32()?), op: OpCode(reader.i32()?) })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.xid.0);
         out.put_i32(self.op.0);
     }
 }
 
-/// Before every answer and event.
+/// The header of every reply and watch event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplyHeader {
-    /// The number of the request it answers.
+    /// The id of the request being answered.
     pub xid: Xid,
     /// For a write, its transaction; for a read, the last transaction that it could see.
     pub zxid: Zxid,
-    /// Success or the reason against it. With an error there is no body.
+    /// The result code. An error reply has no body.
     pub err: ErrorCode,
 }
 
 impl ReplyHeader {
-    /// Its length on the wire.
+    /// Encoded length in bytes.
     pub const LEN: usize = 16;
 
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { xid: Xid(reader.i32()?), zxid: Zxid(reader.i64()?), err: ErrorCode(reader.i32()?) })
     }
 
-    /// Lets a whole reply frame say a later zxid, if it says an earlier one; those that say none stay as they are.
+    /// Raises the zxid in a complete reply frame to at least `zxid`. Frames without a positive zxid are unchanged.
     pub fn raise_zxid(frame: &mut [u8], zxid: Zxid) {
         const ZXID: usize = 4 + 4;
         if let Some(field) = frame.get_mut(ZXID..).and_then(|rest| rest.first_chunk_mut::<8>()) {
@@ -77,7 +77,7 @@ impl ReplyHeader {
         }
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.xid.0);
         out.put_i64(self.zxid.0);

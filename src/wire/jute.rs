@@ -1,31 +1,31 @@
-//! Jute, the encoding of all of ZooKeeper's records: big-endian numbers, and strings, buffers and vectors with a 32-bit length
-//! before them, of which -1 means null (Apache's `BinaryInputArchive`, `BinaryOutputArchive`).
+//! Jute, the encoding of all ZooKeeper records (Apache's `BinaryInputArchive`, `BinaryOutputArchive`). Numbers are big
+//! endian. Strings, buffers and vectors have a 32-bit length prefix, where -1 means null.
 
 use std::borrow::Cow;
 
 use thiserror::Error;
 
-/// Why bytes are not the record they should be.
+/// The reason why a record cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum DecodeError {
-    /// The record goes on behind the last byte.
+    /// The input ends within the record.
     #[error("the record ends too early")]
     UnexpectedEnd,
     /// A length below -1.
     #[error("unreasonable length {0}")]
     BadLength(i32),
-    /// Null where a path has to be.
+    /// A required path is null.
     #[error("path must not be null")]
     NullPath,
-    /// Null where the id of an access control list's entry has to be.
+    /// The required id of an ACL entry is null.
     #[error("ACL id must not be null")]
     NullId,
-    /// A number that names no kind of record.
+    /// The record type is unknown.
     #[error("no such record type: {0}")]
     BadType(i32),
 }
 
-/// Reads one record after the other from a slice, and borrows from it.
+/// Decodes values sequentially from a slice. The results borrow from the slice.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -37,7 +37,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// What has not been read.
+    /// The unread bytes.
     pub const fn rest(&self) -> &'a [u8] {
         self.rest
     }
@@ -90,7 +90,8 @@ impl<'a> Reader<'a> {
 
     /// A string; `None` is null. Invalid UTF-8 becomes U+FFFD, as in Java.
     pub fn ustring_opt(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
-        // Nearly all text is sound, which is seen quickly; to replace what is not goes character by character.
+        // Fast path for valid UTF-8, which nearly all text is. Lossy conversion is slower, because it works character
+        // by character.
         Ok(self
             .buffer()?
             .map(|text| str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed)))
@@ -101,12 +102,13 @@ impl<'a> Reader<'a> {
         Ok(self.ustring_opt()?.unwrap_or_default())
     }
 
-    /// A path, where null is an error: Java stumbles over it while it handles the request.
+    /// A path. Null is an error, because Apache throws an exception when it handles such a request.
     pub fn path(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         self.ustring_opt()?.ok_or(DecodeError::NullPath)
     }
 
-    /// The count of a vector; `None` is null. Negative counts read as empty. The count is not to be trusted for an allocation.
+    /// The element count of a vector; `None` is null. Other negative counts read as 0. The count is untrusted: do not
+    /// use it to size an allocation.
     pub fn count(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok(match self.i32()? {
             -1 => None,
@@ -114,7 +116,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A vector of paths, where null, the vector's or a path's, is an error as in [`Reader::path`].
+    /// A vector of paths. A null vector or a null path is an error, as in [`Reader::path`].
     pub fn paths(&mut self) -> Result<Vec<Cow<'a, str>>, DecodeError> {
         let count = self.count()?.ok_or(DecodeError::NullPath)?;
         let mut paths = Vec::with_capacity(count.min(self.rest.len() / 4));
@@ -127,7 +129,7 @@ impl<'a> Reader<'a> {
     /// A vector of strings; null reads as empty.
     pub fn ustrings(&mut self) -> Result<Vec<Cow<'a, str>>, DecodeError> {
         let count = self.count()?.unwrap_or(0);
-        // Each string takes four bytes at least, which bounds what a lying count can make us allocate.
+        // Each string takes at least four bytes, which limits the allocation that a forged count can cause.
         let mut strings = Vec::with_capacity(count.min(self.rest.len() / 4));
         for _ in 0..count {
             strings.push(self.ustring()?);
@@ -144,7 +146,7 @@ pub trait Put {
     fn put_bool(&mut self, value: bool) {
         self.put_u8(u8::from(value));
     }
-    /// Bytes as they are, with no length.
+    /// Raw bytes without a length prefix.
     fn put_bytes(&mut self, bytes: &[u8]);
     /// A 32-bit number.
     fn put_i32(&mut self, value: i32) {
@@ -157,7 +159,7 @@ pub trait Put {
     /// A length or count.
     ///
     /// # Panics
-    /// At 2 GiB: frames are bounded far below.
+    /// If `len` is 2 GiB or more. The frame size limit is far lower.
     fn put_len(&mut self, len: usize) {
         self.put_i32(i32::try_from(len).expect("a jute length is far below 2 GiB: frames are bounded"));
     }

@@ -1,9 +1,9 @@
-//! Every byte that crosses a boundary: ZooKeeper's jute encoding, the records of its client protocol and its transactions.
+//! Wire formats: ZooKeeper's jute encoding, its protocol records and its transactions.
 //!
-//! Decoding borrows from the frame and trusts nothing in it; a [`DecodeError`](jute::DecodeError) is the only way it can fail.
-//! Encoding appends to a `Vec<u8>`. Nothing here knows what the records mean.
+//! Decoding borrows from the frame and treats it as untrusted. It can only fail with a
+//! [`DecodeError`](jute::DecodeError). Encoding appends to a `Vec<u8>`. This module does not interpret the records.
 //!
-//! Where Java is lenient, so are we, because clients rely on it: bytes after a record are ignored, a vector of negative
+//! Decoding is as lenient as Apache's, because clients rely on that. Trailing bytes are ignored, a vector of negative
 //! length is empty, and invalid UTF-8 reads as U+FFFD (which no valid path contains).
 
 pub mod acl;

@@ -1,4 +1,4 @@
-//! `multi` and `multiRead`: operations one behind the other, each with a small header before it, and one more header to end
+//! `multi` and `multiRead`: a sequence of operations, each with a small header, followed by a terminating header
 //! (Apache's `MultiOperationRecord`, `MultiResponse`).
 
 use super::error_code::ErrorCode;
@@ -7,10 +7,10 @@ use super::op::OpCode;
 use super::request::{CreateRequest, PathVersionRequest, PathWatchRequest, SetDataRequest};
 use super::stat::Stat;
 
-/// Before each operation and each result.
+/// The header of each operation and each result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MultiHeader {
-    /// What follows.
+    /// The type of the record that follows.
     pub op: OpCode,
     /// Whether this header ends the sequence.
     pub done: bool,
@@ -19,15 +19,15 @@ pub struct MultiHeader {
 }
 
 impl MultiHeader {
-    /// The one that ends a sequence.
+    /// The header that ends a sequence.
     pub const END: Self = Self { op: OpCode::ERROR, done: true, err: -1 };
 
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { op: OpCode(reader.i32()?), done: reader.bool()?, err: reader.i32()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.op.0);
         out.put_bool(self.done);
@@ -53,7 +53,7 @@ pub enum MultiOp<'a> {
 }
 
 impl<'a> MultiOp<'a> {
-    /// Its number.
+    /// The operation code.
     pub const fn op(&self) -> OpCode {
         match self {
             Self::Create(op, _) => *op,
@@ -65,7 +65,7 @@ impl<'a> MultiOp<'a> {
         }
     }
 
-    /// Whether it belongs into a `multiRead`.
+    /// Whether the operation belongs in a `multiRead`.
     pub const fn is_read(&self) -> bool {
         matches!(self, Self::GetData(_) | Self::GetChildren(_))
     }
@@ -112,12 +112,13 @@ pub fn decode_multi<'a>(reader: &mut Reader<'a>) -> Result<Vec<MultiOp<'a>>, Dec
     }
 }
 
-/// The places of `create2` in a multi, in order: their results have a stat, but the transaction may not show what was asked for.
+/// The indexes of the `create2` operations in a multi, ascending. Their results include a stat, but the transaction may
+/// not show that `create2` was requested.
 pub fn create2s(ops: impl IntoIterator<Item = OpCode>) -> Vec<u32> {
     (0..).zip(ops).filter(|(_, op)| *op == OpCode::CREATE2).map(|(place, _)| place).collect()
 }
 
-/// The same of a request that is not decoded yet. What cannot be read has no results.
+/// Like `create2s`, for an encoded request. Stops at a malformed operation, which has no result.
 pub fn create2s_of(body: &[u8]) -> Vec<u32> {
     let mut reader = Reader::new(body);
     create2s(std::iter::from_fn(|| {
@@ -135,31 +136,31 @@ pub fn encode_multi(ops: &[MultiOp<'_>], out: &mut Vec<u8>) {
     MultiHeader::END.encode(out);
 }
 
-/// One result of a multi; [`MultiHeader::END`] comes behind the last.
+/// One result of a multi; [`MultiHeader::END`] comes after the last.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MultiResult<'a> {
-    /// Of `create`.
+    /// The result of `create`.
     Create {
         /** Path. */
         path: &'a str,
     },
-    /// Of `create2`, `createContainer` and `createTTL`, which all answer as `create2`.
+    /// The result of `create2`, `createContainer` and `createTTL`, all encoded as `create2`.
     Create2 {
         /** Path. */
         path: &'a str,
         /** Stat. */
         stat: Stat,
     },
-    /// Of `delete`.
+    /// The result of `delete`.
     Delete,
-    /// Of `setData`.
+    /// The result of `setData`.
     SetData {
         /** Stat. */
         stat: Stat,
     },
-    /// Of `check`.
+    /// The result of `check`.
     Check,
-    /// Of an operation that failed, or of one whose neighbour did.
+    /// This operation or another one in the multi failed.
     Error(ErrorCode),
 }
 

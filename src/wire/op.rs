@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The number that says what a request asks for, or what a transaction did.
+/// The type of a request or transaction.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(transparent)]
 pub struct OpCode(pub i32);

@@ -1,12 +1,13 @@
-//! The packets between a leader and its learners (Apache's `QuorumPacket`, `LearnerInfo`; the types stand in `Leader`).
+//! The packets between a leader and its learners (Apache's `QuorumPacket` and `LearnerInfo`; `Leader` defines the
+//! types).
 //!
-//! The stream is raw jute without outer frames: a packet ends where its last field ends. [`PacketReader`] takes bytes as the
-//! socket gives them and returns whole packets; it trusts no length in them, holds no more than one packet of the largest
-//! allowed size plus what was pushed, and allocates for bytes that have come, never for bytes that were announced. The data of
-//! a packet is a slice of what was read: a proposal goes from here to the log and into the tree without a copy.
+//! The stream is raw jute without framing: a packet ends with its last field. [`PacketReader`] takes bytes from the
+//! socket and returns complete packets. It trusts no length field and allocates only for bytes that have arrived. It
+//! buffers at most one maximum-size packet plus the last push. Packet data is a slice of the read buffer, so a proposal
+//! is passed on to the log and the tree without a copy.
 //!
-//! Behind a packet of type SNAP follows the body of a snapshot, which is no packet: the caller takes what was read of it with
-//! [`PacketReader::take_rest`] and feeds the reader again with what is left behind the snapshot's end.
+//! A SNAP packet is followed by a snapshot body, which is not a packet. The caller takes the buffered bytes with
+//! [`PacketReader::take_rest`], and pushes back any that follow the end of the snapshot.
 
 use std::fmt;
 
@@ -18,17 +19,18 @@ use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
 use crate::ids::{HistoryId, ServerId, SessionId, Zxid};
 
-/// Most identities that a forwarded request may carry: earlier versions of this server close the connection of a learner that sends more.
+/// Maximum number of identities in a forwarded request. Earlier versions of this server disconnect a learner that sends
+/// more.
 pub const IDENTITIES_MAX: usize = 1024;
 
-/// Most bytes of all identities of a packet that are read. Apache's followers set no limit for their clients, so more is no reason to
-/// close the connection: the request then counts as one of a client without identities.
+/// Maximum total bytes of identities decoded from a packet. Apache's followers have no such limit, so exceeding it does
+/// not close the connection. The request is then treated as having no identities.
 pub const IDENTITIES_BYTES_MAX: usize = 1 << 20;
 
-/// Our protocol: ZAB 1.0 with LEADERINFO and ACKEPOCH. Learners and leaders below it are refused.
+/// The protocol version: ZAB 1.0 with LEADERINFO and ACKEPOCH. Peers with an older version are rejected.
 pub const PROTOCOL_VERSION: i32 = 0x10000;
 
-/// What a packet is for.
+/// The type of a quorum packet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(transparent)]
 pub struct PacketType(pub i32);
@@ -54,40 +56,40 @@ packet_types! {
     REQUEST = 1;
     /// Leader to follower: a transaction that is not yet committed.
     PROPOSAL = 2;
-    /// Learner to leader: everything up to this zxid is durable here.
+    /// Learner to leader: the learner's log is durable up to this zxid.
     ACK = 3;
     /// Leader to follower: the proposal is committed.
     COMMIT = 4;
-    /// Both ways: still here; the reply carries the sessions that clients touched. Our leader's names sessions that have moved to
-    /// another server.
+    /// Both ways: heartbeat. The learner's reply lists the sessions that clients touched. As leader, this server lists
+    /// the sessions that have moved to another server.
     PING = 5;
     /// Both ways: is this session alive?
     REVALIDATE = 6;
-    /// Leader to learner: what its oldest pending sync waited for has been sent.
+    /// Leader to learner: all transactions that the learner's oldest pending sync waits for have been sent.
     SYNC = 7;
     /// Leader to observer: a committed transaction.
     INFORM = 8;
-    /// Leader to follower: the proposal, a new configuration, is committed and holds.
+    /// Leader to follower: commit the proposed configuration and activate it.
     COMMITANDACTIVATE = 9;
     /// Leader to learner: the history of the new epoch ends here.
     NEWLEADER = 10;
-    /// Follower to leader: who it is; the first packet of all.
+    /// Follower to leader: the first packet, which identifies the follower.
     FOLLOWERINFO = 11;
     /// Leader to learner: a quorum follows, clients may be served.
     UPTODATE = 12;
     /// Leader to learner: the missing transactions follow.
     DIFF = 13;
-    /// Leader to learner: cut the log behind this zxid.
+    /// Leader to learner: truncate the log after this zxid.
     TRUNC = 14;
     /// Leader to learner: a whole snapshot follows.
     SNAP = 15;
-    /// Observer to leader: who it is; the first packet of all.
+    /// Observer to leader: the first packet, which identifies the observer.
     OBSERVERINFO = 16;
     /// Leader to learner: the new epoch.
     LEADERINFO = 17;
-    /// Learner to leader: the epoch is accepted; how far the learner's own history goes.
+    /// Learner to leader: accepts the epoch and reports the end of the learner's history.
     ACKEPOCH = 18;
-    /// Leader to observer: a committed new configuration, which holds.
+    /// Leader to observer: a committed configuration to activate.
     INFORMANDACTIVATE = 19;
 }
 
@@ -100,37 +102,37 @@ impl fmt::Debug for PacketType {
     }
 }
 
-/// What peers tell each other.
+/// A message between a leader and a learner.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumPacket {
-    /// What it is for.
+    /// The packet type.
     pub kind: PacketType,
     /// Its meaning depends on the type; -1 where there is none.
     pub zxid: Zxid,
     /// `None` is null on the wire.
     pub data: Option<Bytes>,
-    /// Who the client of a REQUEST is; `None` is null on the wire.
+    /// The client's identities in a REQUEST. `None` is null on the wire.
     pub authinfo: Option<Vec<Id<'static>>>,
 }
 
 impl QuorumPacket {
-    /// Without data.
+    /// Creates a packet without data.
     pub const fn new(kind: PacketType, zxid: Zxid) -> Self {
         Self { kind, zxid, data: None, authinfo: None }
     }
 
-    /// With data.
+    /// Creates a packet with data.
     pub const fn with_data(kind: PacketType, zxid: Zxid, data: Bytes) -> Self {
         Self { kind, zxid, data: Some(data), authinfo: None }
     }
 
-    /// How many bytes it takes on the wire.
+    /// Encoded length in bytes.
     pub fn encoded_len(&self) -> usize {
         let ids = self.authinfo.iter().flatten().map(|id| 8 + id.scheme.len() + id.id.len()).sum::<usize>();
         20 + self.data.as_ref().map_or(0, Bytes::len) + ids
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(self.encoded_len());
         out.put_i32(self.kind.0);
@@ -145,30 +147,32 @@ impl QuorumPacket {
         }
     }
 
-    /// The data, or why it is not what its type needs.
+    /// The data, or an error if it is null.
     pub fn body(&self) -> Result<&Bytes, DecodeError> {
         self.data.as_ref().ok_or(DecodeError::UnexpectedEnd)
     }
 }
 
-/// Who a learner is (`LearnerInfo`).
+/// The data of FOLLOWERINFO and OBSERVERINFO (Apache's `LearnerInfo`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LearnerInfo {
-    /// Its `myid`; `None` if it did not say (Apache then gives it a negative number).
+    /// The learner's `myid`, or `None` if omitted. Apache then assigns a negative id.
     pub server: Option<ServerId>,
-    /// Its protocol; 1 if it did not say.
+    /// The learner's protocol version, or 1 if omitted.
     pub protocol: i32,
-    /// The version of its configuration; 0 if it did not say.
+    /// The learner's configuration version, or 0 if omitted.
     pub config_version: i64,
-    /// Which history its data is of.
+    /// The id of the learner's history.
     pub history: HistoryId,
-    /// Whether it knows ends of sessions that take several transactions: it never lets such a session live again, and finds the answers
-    /// to its clients' requests in whatever order they come, but for those of one session. Apache's servers and earlier releases do not.
+    /// Whether the learner supports closing a session in several transactions. It then never revives such a session,
+    /// and accepts results for different sessions in any order. Apache servers and earlier releases do not support
+    /// this.
     pub ends_in_steps: bool,
 }
 
 impl LearnerInfo {
-    /// Reads what servers of all ages send: nothing, 8, 12 or 20 bytes, and ours 28 or 32. What stands behind is ignored, as by Apache's.
+    /// Decodes all known versions: 0, 8, 12 or 20 bytes from Apache, 28 or 32 from this server. Trailing bytes are
+    /// ignored, as in Apache.
     pub fn decode(data: Option<&[u8]>) -> Self {
         let mut reader = Reader::new(data.unwrap_or_default());
         let server = reader.i64().ok().map(ServerId);
@@ -178,34 +182,34 @@ impl LearnerInfo {
         Self { server, protocol, config_version, history, ends_in_steps }
     }
 
-    /// In its full form.
+    /// Encodes all fields.
     pub fn to_bytes(server: ServerId, config_version: i64, history: HistoryId) -> Bytes {
         let mut out = Vec::with_capacity(32);
         out.put_i64(server.0);
         out.put_i32(PROTOCOL_VERSION);
         out.put_i64(config_version);
-        // Also if it is unknown, because something stands behind it.
+        // Written even if unknown, because another field follows.
         out.put_i64(history.0.cast_signed());
         out.put_i32(ENDS_IN_STEPS);
         out.into()
     }
 }
 
-/// Stands behind the history where [`LearnerInfo::ends_in_steps`] holds.
+/// Follows the history id if [`LearnerInfo::ends_in_steps`] is true.
 const ENDS_IN_STEPS: i32 = i32::from_be_bytes(*b"zoo2");
 
-/// The data of LEADERINFO. Apache's servers send the protocol alone, and ignore what stands behind it.
+/// The data of LEADERINFO. Apache servers send only the protocol version and ignore trailing bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderInfo {
     /// The leader's protocol.
     pub protocol: i32,
-    /// Whether the leader accepts PING from a learner that still synchronises, as a sign of life.
+    /// Whether the leader accepts PING as a heartbeat from a learner that is still synchronizing.
     pub takes_signs: bool,
-    /// Which history its data is of; unknown from Apache's leaders.
+    /// The id of the leader's history. Unknown if the leader is an Apache server.
     pub history: HistoryId,
 }
 
-/// Stands behind the protocol version where [`LeaderInfo::takes_signs`] holds.
+/// Follows the protocol version if [`LeaderInfo::takes_signs`] is true.
 const TAKES_SIGNS: i32 = i32::from_be_bytes(*b"zoo1");
 
 impl LeaderInfo {
@@ -221,7 +225,7 @@ impl LeaderInfo {
         Ok(Self { protocol, takes_signs, history })
     }
 
-    /// What this server sends as a leader.
+    /// Encodes the data that this server sends as leader.
     pub fn to_bytes(history: HistoryId) -> Bytes {
         let mut out = Vec::with_capacity(16);
         out.put_i32(PROTOCOL_VERSION);
@@ -231,7 +235,7 @@ impl LeaderInfo {
     }
 }
 
-/// Behind everything that Apache's servers read. One that is unknown takes no room.
+/// Appends the history id after all fields that Apache reads. An unknown id is omitted.
 fn put_history(out: &mut Vec<u8>, history: HistoryId) {
     if history != HistoryId::UNKNOWN {
         out.extend_from_slice(&history.0.to_be_bytes());
@@ -242,7 +246,7 @@ fn read_history(reader: &mut Reader<'_>) -> HistoryId {
     HistoryId(reader.i64().map_or(0, i64::cast_unsigned))
 }
 
-/// Appends a committed record as a learner takes it before NEWLEADER: PROPOSAL, then COMMIT.
+/// Appends a committed record in the form that a learner expects before NEWLEADER: PROPOSAL, then COMMIT.
 pub fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: &[u8]) {
     out.reserve(40 + record.len());
     out.put_i32(PacketType::PROPOSAL.0);
@@ -252,28 +256,28 @@ pub fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: &[u8]) {
     QuorumPacket::new(PacketType::COMMIT, zxid).encode(out);
 }
 
-/// The data of REQUEST: a client's request as a learner sends it on.
+/// The data of REQUEST: a client request that a learner forwards to the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardedRequest {
-    /// Whose it is.
+    /// The client's session.
     pub session: SessionId,
-    /// The client's number for it.
+    /// The client's request id.
     pub cxid: i32,
-    /// What it asks for.
+    /// The requested operation.
     pub op: OpCode,
     /// The request's record as the client sent it.
     pub body: Bytes,
 }
 
 impl ForwardedRequest {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(data: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(data);
         let (session, cxid, op) = (SessionId(reader.i64()?), reader.i32()?, OpCode(reader.i32()?));
         Ok(Self { session, cxid, op, body: data.slice(data.len() - reader.rest().len()..) })
     }
 
-    /// As the data of a packet.
+    /// Encodes the request as packet data.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = Vec::with_capacity(16 + self.body.len());
         out.put_i64(self.session.0);
@@ -284,7 +288,7 @@ impl ForwardedRequest {
     }
 }
 
-/// The data of a reply to PING: sessions whose clients were heard, each with its timeout in milliseconds.
+/// The data of a reply to PING: recently active sessions, each with its timeout in milliseconds.
 pub fn touches_to_bytes(touches: &[(SessionId, i32)]) -> Bytes {
     let mut out = Vec::with_capacity(12 * touches.len());
     for (session, timeout_ms) in touches {
@@ -294,7 +298,7 @@ pub fn touches_to_bytes(touches: &[(SessionId, i32)]) -> Bytes {
     out.into()
 }
 
-/// Reads what [`touches_to_bytes`] wrote; half an entry at the end is an error.
+/// Decodes the output of [`touches_to_bytes`]. A partial last entry is an error.
 pub fn decode_touches(data: &[u8]) -> Result<Vec<(SessionId, i32)>, DecodeError> {
     let mut touches = Vec::with_capacity(data.len() / 12);
     let mut reader = Reader::new(data);
@@ -312,13 +316,13 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// A session that the learner may not have, which lives on elsewhere, among those of [`moved_to_bytes`]: [`SessionId::NONE`] follows it. Learners of
-/// earlier releases take it for a session that has moved.
+/// The entries for [`moved_to_bytes`] that mark a session as alive but not allowed on this learner: its id, then
+/// [`SessionId::NONE`]. Learners of earlier releases treat the session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
 }
 
-/// Reads what [`moved_to_bytes`] wrote; half an entry at the end is an error.
+/// Decodes the output of [`moved_to_bytes`]. A partial last entry is an error.
 pub fn decode_moved(data: &[u8]) -> Result<Vec<SessionId>, DecodeError> {
     let mut reader = Reader::new(data);
     let mut sessions = Vec::with_capacity(data.len() / 8);
@@ -333,7 +337,8 @@ pub fn revalidate_to_bytes(session: SessionId, timeout_ms: i32) -> Bytes {
     touches_to_bytes(&[(session, timeout_ms)])
 }
 
-/// The same with the client's password, for a leader that checks it. Others do not read so far.
+/// Like `revalidate_to_bytes`, plus the client's password for a leader that checks it. Other leaders ignore the extra
+/// bytes.
 pub fn revalidate_with_password(session: SessionId, timeout_ms: i32, password: &Password) -> Bytes {
     [&revalidate_to_bytes(session, timeout_ms)[..], password].concat().into()
 }
@@ -363,20 +368,20 @@ pub fn decode_revalidated(data: &[u8]) -> Result<(SessionId, bool), DecodeError>
     Ok((SessionId(reader.i64()?), reader.bool()?))
 }
 
-/// Bytes in, packets out. After an error the stream has no meaning any more: close the link.
+/// An incremental packet decoder. After an error the stream is unusable, and the caller must close the connection.
 #[derive(Debug)]
 pub struct PacketReader {
     unread: BytesMut,
-    /// No packet can be whole before this many bytes are there: spares reading the same start again.
+    /// Minimum number of bytes needed to complete the next packet. Avoids parsing the same prefix repeatedly.
     needed: usize,
     data_max: usize,
-    /// Of the packet that `unread` begins with, once its data is there.
+    /// Scan progress through the identities of the first packet in `unread`, once its data has arrived.
     skim: Option<Skim>,
-    /// The packet before `unread`.
+    /// A packet already taken from `unread` whose identities are still being skipped.
     oversized: Option<Oversized>,
 }
 
-/// The fields before the data.
+/// Length of the fields before the data.
 const HEAD: usize = 16;
 
 impl PacketReader {
@@ -386,18 +391,17 @@ impl PacketReader {
         Self { unread: BytesMut::new(), needed: HEAD + 4, data_max, skim: None, oversized: None }
     }
 
-    /// Takes bytes as they came from the peer. The caller takes the packets out before it pushes more, which bounds what is
-    /// held here.
+    /// Buffers bytes from the peer. To bound memory, the caller must take all complete packets before pushing more.
     pub fn push(&mut self, bytes: &[u8]) {
         self.unread.extend_from_slice(bytes);
     }
 
-    /// How many bytes are held that belong to no whole packet.
+    /// Number of buffered bytes not yet returned as a packet.
     pub fn unread_len(&self) -> usize {
         self.unread.len()
     }
 
-    /// Everything behind the last packet, for a reader of snapshots. Feed it what is left behind the snapshot again.
+    /// Takes all bytes after the last packet, for the snapshot reader. Push back any bytes that follow the snapshot.
     pub fn take_rest(&mut self) -> Bytes {
         self.needed = HEAD + 4;
         self.unread.split().freeze()
@@ -406,7 +410,7 @@ impl PacketReader {
     /// The next packet; `None` until more bytes come.
     ///
     /// # Errors
-    /// If no packet can begin with these bytes: a negative or too great length.
+    /// If a length field is negative or too large.
     pub fn next_packet(&mut self) -> Result<Option<QuorumPacket>, DecodeError> {
         if self.unread.len() < self.needed {
             return Ok(None);
@@ -457,7 +461,7 @@ impl PacketReader {
         Ok(Some(finish(packet, kind, zxid, data_len, authinfo)))
     }
 
-    /// Passes over identities that are too long; the packet when they have all come.
+    /// Skips oversized identities. Returns the packet once all of them have arrived.
     fn skip_identities(&mut self) -> Result<Option<QuorumPacket>, DecodeError> {
         let Some(oversized) = &mut self.oversized else { return Ok(None) };
         let is_whole = oversized.skim.go_on(&self.unread)?;
@@ -474,7 +478,7 @@ impl PacketReader {
     }
 }
 
-/// A packet whose bytes begin with its head and its data.
+/// Builds a packet from `bytes`, which start with its header and data.
 #[inline]
 fn finish(
     mut bytes: BytesMut,
@@ -491,17 +495,17 @@ fn finish(
     QuorumPacket { kind, zxid, data, authinfo }
 }
 
-/// How far the identities behind a packet's data were looked through, so that none is looked at twice however they come.
+/// Scan progress through the identities after a packet's data. Each is scanned once, however the input is fragmented.
 #[derive(Clone, Copy, Debug)]
 struct Skim {
-    /// Texts to come: two for each identity.
+    /// Remaining strings, two per identity.
     texts: u64,
-    /// Where the next one begins, or the packet ends; perhaps behind what has come.
+    /// Offset of the next string or of the packet's end. May be beyond the received bytes.
     next: usize,
 }
 
 impl Skim {
-    /// Looks through what has come; whether that is all.
+    /// Scans the received bytes. Returns whether the packet is complete.
     fn go_on(&mut self, unread: &[u8]) -> Result<bool, DecodeError> {
         while self.texts > 0
             && let Some(len) = unread.get(self.next..).and_then(<[u8]>::first_chunk)
@@ -516,11 +520,11 @@ impl Skim {
     }
 }
 
-/// A packet whose identities are passed over.
+/// A packet whose identities are being skipped.
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// From the start of what is unread.
+    /// Its offset is relative to the start of `unread`.
     skim: Skim,
 }
 
@@ -615,7 +619,7 @@ mod tests {
             reader
         };
         assert_eq!(with_count(1, &(-9_i32).to_be_bytes()).next_packet(), Err(DecodeError::BadLength(-9)));
-        // One that is announced too long takes no memory.
+        // An identity announced as too long allocates no memory.
         let mut reader = with_count(1, &i32::MAX.to_be_bytes());
         for _ in 0..10 {
             assert_eq!(reader.next_packet(), Ok(None));

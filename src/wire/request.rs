@@ -12,20 +12,20 @@ use crate::ids::Zxid;
 /// `create`, `create2`, `createContainer` and `createTTL`, whose records differ only in the last field.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateRequest<'a> {
-    /// Where; a sequential one gets its number behind it.
+    /// The path. For a sequential znode, the sequence number is appended to it.
     pub path: Cow<'a, str>,
-    /// What it holds.
+    /// The initial data; `None` is null.
     pub data: Option<&'a [u8]>,
-    /// Who may do what with it.
+    /// The access control list.
     pub acl: AclList<'a>,
     /// Apache's `CreateMode` by number.
     pub flags: i32,
-    /// Milliseconds without change until a TTL znode may go; -1 for all others.
+    /// Milliseconds without a change after which a TTL znode may be deleted. -1 for other znodes.
     pub ttl_ms: i64,
 }
 
 impl<'a> CreateRequest<'a> {
-    /// Reads the record that goes with `op`.
+    /// Decodes the record type for `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
             path: reader.path()?,
@@ -36,7 +36,7 @@ impl<'a> CreateRequest<'a> {
         })
     }
 
-    /// Appends the record that goes with `op`.
+    /// Appends the record type for `op`.
     pub fn encode(&self, op: OpCode, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         out.put_buffer(self.data);
@@ -51,19 +51,19 @@ impl<'a> CreateRequest<'a> {
 /// `delete` and `check`: a path and the version it must have (-1: any).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PathVersionRequest<'a> {
-    /// Which znode.
+    /// The znode's path.
     pub path: Cow<'a, str>,
     /// Its expected version, or -1.
     pub version: i32,
 }
 
 impl<'a> PathVersionRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { path: reader.path()?, version: reader.i32()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         out.put_i32(self.version);
@@ -73,21 +73,21 @@ impl<'a> PathVersionRequest<'a> {
 /// `setData`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetDataRequest<'a> {
-    /// Which znode.
+    /// The znode's path.
     pub path: Cow<'a, str>,
-    /// What it shall hold.
+    /// The new data; `None` is null.
     pub data: Option<&'a [u8]>,
     /// Its expected version, or -1.
     pub version: i32,
 }
 
 impl<'a> SetDataRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { path: reader.path()?, data: reader.buffer()?, version: reader.i32()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         out.put_buffer(self.data);
@@ -98,21 +98,21 @@ impl<'a> SetDataRequest<'a> {
 /// `setACL`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetAclRequest<'a> {
-    /// Which znode.
+    /// The znode's path.
     pub path: Cow<'a, str>,
-    /// Its new list.
+    /// The new access control list.
     pub acl: AclList<'a>,
     /// Its expected aversion, or -1.
     pub version: i32,
 }
 
 impl<'a> SetAclRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { path: reader.path()?, acl: AclList::decode(reader)?, version: reader.i32()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         self.acl.encode(out);
@@ -123,27 +123,27 @@ impl<'a> SetAclRequest<'a> {
 /// `exists`, `getData`, `getChildren` and `getChildren2`: a path and whether to leave a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PathWatchRequest<'a> {
-    /// Which znode.
+    /// The znode's path.
     pub path: Cow<'a, str>,
     /// Whether to leave a one-shot watch.
     pub watch: bool,
 }
 
 impl<'a> PathWatchRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { path: reader.path()?, watch: reader.bool()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         out.put_bool(self.watch);
     }
 }
 
-/// `getACL`, `sync`, `getAllChildrenNumber`, `getEphemerals` and the internal `deleteContainer`: a path alone.
-/// `None` is null, which `getEphemerals` takes for "all".
+/// Decodes a body that holds only a path: `getACL`, `sync`, `getAllChildrenNumber`, `getEphemerals` and the internal
+/// `deleteContainer`. `None` is null, which means "all" for `getEphemerals`.
 pub fn decode_path<'a>(reader: &mut Reader<'a>) -> Result<Option<Cow<'a, str>>, DecodeError> {
     reader.ustring_opt()
 }
@@ -151,29 +151,29 @@ pub fn decode_path<'a>(reader: &mut Reader<'a>) -> Result<Option<Cow<'a, str>>, 
 /// `addWatch` (its mode), `checkWatches` and `removeWatches` (their watcher type): a path and a number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PathKindRequest<'a> {
-    /// Which znode.
+    /// The znode's path.
     pub path: Cow<'a, str>,
     /// Apache's `AddWatchMode` or `WatcherType` by number.
     pub kind: i32,
 }
 
 impl<'a> PathKindRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { path: reader.path()?, kind: reader.i32()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         out.put_i32(self.kind);
     }
 }
 
-/// `setWatches` and `setWatches2`: the watches of a client that comes back.
+/// `setWatches` and `setWatches2`: restores the watches of a reconnecting client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetWatchesRequest<'a> {
-    /// What the client has seen: watches on what is newer fire at once.
+    /// The last zxid that the client has seen. Watches on znodes changed since then fire immediately.
     pub relative_zxid: Zxid,
     /// Data watches.
     pub data: Vec<Cow<'a, str>>,
@@ -188,7 +188,7 @@ pub struct SetWatchesRequest<'a> {
 }
 
 impl<'a> SetWatchesRequest<'a> {
-    /// Reads the record that goes with `op`.
+    /// Decodes the record type for `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let with_persistent = op == OpCode::SET_WATCHES2;
         Ok(Self {
@@ -211,21 +211,21 @@ impl<'a> SetWatchesRequest<'a> {
     }
 }
 
-/// `reconfig`. A text that is null is not given; one that is empty is.
+/// `reconfig`. A null string counts as absent, but an empty string counts as present.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReconfigRequest<'a> {
-    /// `server.N=...` of those that join or change, separated by commas.
+    /// Comma-separated `server.N=...` entries of the servers that join or change.
     pub joining: Option<Cow<'a, str>>,
-    /// Numbers of those that leave, separated by commas.
+    /// Comma-separated ids of the servers that leave.
     pub leaving: Option<Cow<'a, str>>,
-    /// All members from now on, a line each or separated by commas; then the two before do not count.
+    /// The complete new membership, separated by newlines or commas. Overrides `joining` and `leaving`.
     pub members: Option<Cow<'a, str>>,
-    /// The version that the present configuration has to have; -1: any.
+    /// The expected version of the current configuration, or -1 for any.
     pub from_version: i64,
 }
 
 impl<'a> ReconfigRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
             joining: reader.ustring_opt()?,
@@ -235,7 +235,7 @@ impl<'a> ReconfigRequest<'a> {
         })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         for text in [&self.joining, &self.leaving, &self.members] {
             out.put_buffer(text.as_ref().map(|text| text.as_bytes()));
@@ -249,19 +249,19 @@ impl<'a> ReconfigRequest<'a> {
 pub struct AuthRequest<'a> {
     /// Unused.
     pub kind: i32,
-    /// "digest" ...
+    /// The authentication scheme, such as "digest".
     pub scheme: Cow<'a, str>,
-    /// The credentials; null proves nothing.
+    /// The credentials. Null is not a valid credential.
     pub auth: Option<&'a [u8]>,
 }
 
 impl<'a> AuthRequest<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { kind: reader.i32()?, scheme: reader.ustring()?, auth: reader.buffer()? })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.kind);
         out.put_ustring(&self.scheme);

@@ -1,11 +1,11 @@
-//! Answers, appended frame by frame to the buffer that one write will send.
+//! Encodes replies. Frames are appended to one buffer, so that a single write sends them all.
 
 use super::error_code::ErrorCode;
 use super::header::{ReplyHeader, Xid};
 use super::jute::put_frame;
 use crate::ids::Zxid;
 
-/// Appends a successful answer: its frame, its header, and the body that `body` appends.
+/// Appends a successful reply: length prefix, header, and the bytes that `body` appends.
 pub fn put_reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, body: impl FnOnce(&mut Vec<u8>)) {
     put_frame(out, |out| {
         ReplyHeader { xid, zxid, err: ErrorCode::OK }.encode(out);
@@ -13,7 +13,7 @@ pub fn put_reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, body: impl FnOnce(&mut
     });
 }
 
-/// Appends an answer that has no body: a refusal, or the success of an operation that says no more.
+/// Appends a reply without a body: an error, or the success of an operation that returns nothing.
 pub fn put_header_reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, err: ErrorCode) {
     put_frame(out, |out| ReplyHeader { xid, zxid, err }.encode(out));
 }

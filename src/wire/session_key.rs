@@ -1,11 +1,11 @@
-//! The key from which session passwords are derived, and how transactions, snapshots and servers mention it. `session::password` has the
-//! rules for its use.
+//! The key from which session passwords are derived, and its encoding in transactions, snapshots and quorum packets.
+//! `session::password` has the rules for its use.
 //!
-//! The key is part of the replicated state but of no znode, so no client can read it. It stands where Apache's servers and earlier releases do
-//! not look:
-//! - after the digest of a transaction that they apply without effect: a `createSession`, or an error with a number of its own;
-//! - in a snapshot, in an access control list that no znode has;
-//! - after everything else in the first packets between a learner and its leader, which say only whether a key is in use.
+//! The key is replicated state but belongs to no znode, so no client can read it. It uses places that Apache servers
+//! and earlier releases ignore:
+//! - after the digest of a transaction that changes no znode: a `createSession`, or an error with a dedicated code;
+//! - in a snapshot, in an access control list that no znode uses;
+//! - at the end of the first packets between a learner and its leader, which say only whether a key is in use.
 
 use std::fmt;
 
@@ -20,7 +20,8 @@ use super::txn::{TxnDigest, TxnHeader};
 /// Random bytes that only servers know.
 pub type Secret = [u8; 16];
 
-/// Keys are numbered, and after the last number comes the first. A session's id names the key that was in use when the id was chosen.
+/// Key generations wrap around at this number. A session id contains the generation that was in use when the id was
+/// chosen.
 pub const GENERATIONS: u8 = 64;
 
 /// Whether the members of an ensemble use a key.
@@ -35,7 +36,7 @@ pub enum KeyStage {
 /// A key. Its `Debug` form does not show the secret.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SessionKey {
-    /// From what passwords follow.
+    /// The secret from which passwords are derived.
     pub secret: Secret,
     /// Its number, below [`GENERATIONS`].
     pub generation: u8,
@@ -54,16 +55,16 @@ impl fmt::Debug for SessionKey {
 pub enum KeyChange {
     /// This key replaces the one before.
     Set(SessionKey),
-    /// The present key is withdrawn, whatever it is.
+    /// The current key, whichever it is, is withdrawn.
     Withdraw,
 }
 
-/// The number of an error transaction that activates a key.
+/// The code of an error transaction that activates a key.
 pub const KEY_IN_USE: ErrorCode = ErrorCode(-9001);
-/// The number of an error transaction that withdraws the key.
+/// The code of an error transaction that withdraws the key.
 pub const KEY_WITHDRAWN: ErrorCode = ErrorCode(-9002);
 
-/// Where a key stands in a record: after the header, a body of four bytes, and the digest.
+/// Offset of the key in a record: after the header, a four-byte body and the digest.
 const OFFSET: usize = TxnHeader::LEN + 4 + TxnDigest::LEN;
 /// No server offers this scheme, so no client can make such a list.
 const SCHEME: &str = "zoo-session-key";
@@ -97,23 +98,23 @@ impl SessionKey {
 
     /// Appends it to the record of a `createSession` or an error, which begins at `start`.
     pub fn append_to(self, record: &mut Vec<u8>, start: usize) {
-        // A digest of version 0 is none.
+        // Zero padding reads as digest version 0, which means no digest.
         record.resize(start + OFFSET, 0);
         record.extend_from_slice(&self.to_bytes());
     }
 
-    /// The list that carries it in a snapshot.
+    /// Encodes the key as an ACL for a snapshot.
     pub fn to_list(self) -> AclList<'static> {
         let digits: String = self.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
         AclList::from_entries([Acl { perms: Perms(0), id: Id::new(SCHEME, digits) }].iter())
     }
 
-    /// Whether a list of a snapshot carries a key, and is no znode's.
+    /// Whether a snapshot ACL carries a key instead of a znode's permissions.
     pub fn is_in_list(list: &AclList<'_>) -> bool {
         list.iter().any(|acl| acl.id.scheme == SCHEME)
     }
 
-    /// The key in a list of a snapshot; none in the lists of znodes.
+    /// Decodes the key from a snapshot ACL. Returns `None` for the ACL of a znode.
     pub fn from_list(list: &AclList<'_>) -> Option<Self> {
         let entry = list.iter().find(|acl| acl.id.scheme == SCHEME)?;
         let digit = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
@@ -123,9 +124,10 @@ impl SessionKey {
 }
 
 impl KeyChange {
-    /// What the record of a transaction does to the key; none for nearly all.
+    /// The key change in a transaction record. Returns `None` for nearly all records.
     ///
-    /// An Apache leader passes on an error without what follows it. Then the number says that the key is withdrawn.
+    /// An Apache leader forwards an error transaction without its trailing bytes. The error code alone then withdraws
+    /// the key.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);
@@ -141,22 +143,22 @@ impl KeyChange {
     }
 }
 
-/// What a server says of the key when it meets another.
+/// The key status that a server announces in the leader-learner handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyUse {
-    /// It cannot use one: an Apache server, an earlier release, or one that is set up so.
+    /// The server cannot use a key: it is an Apache server, an earlier release, or configured not to.
     Unable,
-    /// It has none in use.
+    /// The server supports keys, but none is in use.
     Unused,
-    /// It has one in use.
+    /// The server has a key in use.
     InUse,
 }
 
-/// Before what [`KeyUse`] says.
+/// The tag that precedes the [`KeyUse`] byte.
 const ABLE: &[u8] = b"key1";
 
 impl KeyUse {
-    /// Adds it to the data of FOLLOWERINFO, OBSERVERINFO or LEADERINFO, behind everything that others read.
+    /// Appends the status to the data of FOLLOWERINFO, OBSERVERINFO or LEADERINFO, after all other fields.
     pub fn add_to(self, kind: PacketType, info: Bytes) -> Bytes {
         if self == Self::Unable {
             return info;
@@ -168,7 +170,7 @@ impl KeyUse {
         out.into()
     }
 
-    /// Reads it from there.
+    /// Reads the status from a FOLLOWERINFO, OBSERVERINFO or LEADERINFO packet.
     pub fn read(packet: &QuorumPacket) -> Self {
         let data = packet.data.as_deref().unwrap_or_default();
         match data.get(info_len(packet.kind)..).and_then(|rest| rest.strip_prefix(ABLE)) {
@@ -179,7 +181,7 @@ impl KeyUse {
     }
 }
 
-/// The longest that `LeaderInfo` and `LearnerInfo` are.
+/// Maximum encoded length of `LeaderInfo` or `LearnerInfo`.
 fn info_len(kind: PacketType) -> usize {
     if kind == PacketType::LEADERINFO { 16 } else { 32 }
 }
@@ -228,7 +230,7 @@ mod tests {
         assert_eq!(KeyChange::of_record(&withdrawn), Some(KeyChange::Withdraw));
         let refused = record(OpCode::ERROR, Txn::Error { err: ErrorCode::NO_NODE }, None);
         assert_eq!(KeyChange::of_record(&refused), None);
-        // A client's data may look like a key, but not in a transaction that can have one.
+        // Client data may look like a key, but transactions that can carry a key contain no client data.
         let mut data = record(OpCode::SET_DATA, Txn::Error { err: KEY_WITHDRAWN }, None);
         KEY.append_to(&mut data, 0);
         assert_eq!(KeyChange::of_record(&data), None);

@@ -1,4 +1,4 @@
-//! What a client learns about a znode besides its data.
+//! Znode metadata and its wire encoding.
 
 use zerocopy::byteorder::{BE, I32, I64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -7,7 +7,7 @@ use super::jute::{DecodeError, Put, Reader};
 use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 
-/// A znode's numbers, as clients see them (`org.apache.zookeeper.data.Stat`).
+/// A znode's metadata, as clients see it (`org.apache.zookeeper.data.Stat`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stat {
     /// The transaction that created it.
@@ -18,27 +18,27 @@ pub struct Stat {
     pub ctime: WallTime,
     /// When its data last changed.
     pub mtime: WallTime,
-    /// Changes of its data.
+    /// Number of data changes.
     pub version: i32,
-    /// Changes of its children, creations and deletions alike.
+    /// Number of child creations and deletions.
     pub cversion: i32,
-    /// Changes of its access control list.
+    /// Number of ACL changes.
     pub aversion: i32,
-    /// The session that an ephemeral znode lives and dies with; none for all others.
+    /// The session that owns an ephemeral znode. `SessionId::NONE` for other znodes.
     pub ephemeral_owner: SessionId,
     /// Bytes of data.
     pub data_length: i32,
-    /// Children.
+    /// Number of children.
     pub num_children: i32,
     /// The transaction that last added or removed a child.
     pub pzxid: Zxid,
 }
 
 impl Stat {
-    /// Its length on the wire.
+    /// Encoded length in bytes.
     pub const LEN: usize = 68;
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let wire = StatWire {
             czxid: self.czxid.0.into(),
@@ -56,7 +56,7 @@ impl Stat {
         out.put_bytes(wire.as_bytes());
     }
 
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let wire = StatWire::ref_from_bytes(reader.bytes(Self::LEN)?).map_err(|_| DecodeError::UnexpectedEnd)?;
         Ok(Self {
@@ -75,7 +75,7 @@ impl Stat {
     }
 }
 
-/// Its bytes, in their order.
+/// The wire layout of `Stat`.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct StatWire {

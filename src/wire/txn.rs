@@ -1,8 +1,8 @@
-//! Transactions: what a request became, as the log keeps it and as a leader proposes it, byte for byte as Apache writes them
+//! Transactions, as the leader proposes them and the log stores them. The encoding is byte for byte Apache's
 //! (`TxnHeader`, the records of `org.apache.zookeeper.txn`, `SerializeUtils.deserializeTxn`).
 //!
-//! A transaction is absolute: it names the version and the parent's cversion that hold after it, so that replaying it twice ends
-//! in the same state.
+//! A transaction is idempotent: it contains the resulting version and parent cversion, so replaying it twice gives the
+//! same state.
 
 use std::borrow::Cow;
 
@@ -13,26 +13,26 @@ use super::op::OpCode;
 use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 
-/// Before every transaction.
+/// The header of every transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TxnHeader {
-    /// Whose request it was.
+    /// The session that sent the request.
     pub session: SessionId,
-    /// The client's number for it.
+    /// The client's request id.
     pub cxid: i32,
-    /// Its place in the order of all.
+    /// The position in the total order of transactions.
     pub zxid: Zxid,
-    /// When it was made, which becomes `ctime` and `mtime`.
+    /// The timestamp, used for `ctime` and `mtime`.
     pub time: WallTime,
-    /// What it did; [`OpCode::ERROR`] if it was refused.
+    /// The transaction type, or [`OpCode::ERROR`] if the request was rejected.
     pub op: OpCode,
 }
 
 impl TxnHeader {
-    /// Its length.
+    /// Encoded length in bytes.
     pub const LEN: usize = 32;
 
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             session: SessionId(reader.i64()?),
@@ -43,7 +43,7 @@ impl TxnHeader {
         })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i64(self.session.0);
         out.put_i32(self.cxid);
@@ -53,20 +53,20 @@ impl TxnHeader {
     }
 }
 
-/// What a created znode is besides its path, data and list.
+/// The lifetime of a created znode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CreateKind {
     /// Stays until deleted.
     Persistent,
-    /// Lives and dies with the session that created it.
+    /// Deleted when the session that created it ends.
     Ephemeral,
-    /// May be removed once it has had children and has none.
+    /// May be removed after its last child has been deleted.
     Container,
     /// May be removed when it has no children and has not changed for this many milliseconds.
     Ttl(i64),
 }
 
-/// A creation. Which record it is encoded as follows from the operation and the kind together.
+/// Creates a znode. The operation and the kind together determine the encoding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateTxn<'a> {
     /// Full path, sequence number included.
@@ -75,13 +75,13 @@ pub struct CreateTxn<'a> {
     pub data: Option<&'a [u8]>,
     /// Its access control list.
     pub acl: AclList<'a>,
-    /// What it is.
+    /// The znode's lifetime.
     pub kind: CreateKind,
-    /// The parent's stored cversion after it; -1 in very old logs: count up by one.
+    /// The parent's stored cversion after the transaction. Very old logs yield -1, which means "increment by one".
     pub parent_cversion: i32,
 }
 
-/// What a transaction does.
+/// The body of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Txn<'a> {
     /// A session begins.
@@ -89,83 +89,83 @@ pub enum Txn<'a> {
         /// Its timeout.
         timeout_ms: i32,
     },
-    /// A session ends, and these ephemerals with it. `None` in old logs: whatever it owns.
+    /// A session ends, and its ephemeral znodes are deleted.
     CloseSession {
-        /// The paths to delete.
+        /// The paths to delete. `None`, in old logs, means all ephemeral znodes of the session.
         paths: Option<Vec<Cow<'a, str>>>,
     },
-    /// A znode comes to be.
+    /// A znode is created.
     Create(CreateTxn<'a>),
-    /// A znode goes (`delete`, `deleteContainer`).
+    /// A znode is deleted (`delete`, `deleteContainer`).
     Delete {
-        /// Which.
+        /// The znode's path.
         path: Cow<'a, str>,
     },
     /// A znode's data is replaced (`setData`, and `reconfig` on the config znode).
     SetData {
-        /// Which.
+        /// The znode's path.
         path: Cow<'a, str>,
-        /// By what.
+        /// The new data.
         data: Option<&'a [u8]>,
-        /// Its version after it.
+        /// The resulting version.
         version: i32,
     },
-    /// A znode's list is replaced.
+    /// A znode's ACL is replaced.
     SetAcl {
-        /// Which.
+        /// The znode's path.
         path: Cow<'a, str>,
-        /// By what.
+        /// The new ACL.
         acl: AclList<'a>,
-        /// Its aversion after it.
+        /// The resulting aversion.
         version: i32,
     },
     /// A version was checked, within a multi.
     Check {
-        /// Which.
+        /// The znode's path.
         path: Cow<'a, str>,
-        /// The version after the one checked, as Apache writes it.
+        /// The checked version plus one, as Apache writes it.
         version: i32,
     },
-    /// The request was refused; it takes its zxid all the same.
+    /// The request was rejected. It still consumes a zxid.
     Error {
-        /// Why.
+        /// The cause.
         err: ErrorCode,
     },
-    /// Several, all or none.
+    /// Several operations, applied atomically.
     Multi(Vec<SubTxn<'a>>),
 }
 
-/// One of a multi.
+/// One operation of a multi.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SubTxn<'a> {
     /// Its operation; [`OpCode::ERROR`] throughout a failed multi.
     pub op: OpCode,
-    /// What it does. Never a multi.
+    /// The body. Never a multi.
     pub txn: Txn<'a>,
 }
 
 /// The tree's digest after a transaction, as the leader computed it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TxnDigest {
-    /// How it is computed; [`TxnDigest::VERSION`].
+    /// The version of the digest algorithm. See [`TxnDigest::VERSION`].
     pub version: i32,
     /// The sum over all znodes.
     pub tree: u64,
 }
 
 impl TxnDigest {
-    /// The only way of computing that we know.
+    /// The only supported digest algorithm.
     pub const VERSION: i32 = 2;
-    /// Its length.
+    /// Encoded length in bytes.
     pub const LEN: usize = 12;
 }
 
 impl<'a> Txn<'a> {
-    /// Reads the record that goes with `op`.
+    /// Decodes the record type for `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         if op == OpCode::MULTI {
             let count = reader.count()?.unwrap_or(0);
-            // Each takes eight bytes at least, which bounds what a lying count can make us allocate.
+            // Each operation takes at least eight bytes, which limits the allocation that a forged count can cause.
             let mut txns = Vec::with_capacity(count.min(reader.rest().len() / 8));
             for _ in 0..count {
                 let op = OpCode(reader.i32()?);
@@ -215,7 +215,7 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// The bytes that [`Self::encode`] appends.
+    /// The number of bytes that [`Self::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         let data_len = |data: Option<&[u8]>| 4 + data.map_or(0, <[u8]>::len);
         match self {
@@ -238,7 +238,7 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::CreateSession { timeout_ms } => out.put_i32(*timeout_ms),
@@ -297,16 +297,16 @@ impl<'a> Txn<'a> {
 /// A whole transaction: header, record, and the digest if there is one. The body of a log record and of a PROPOSAL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TxnRecord<'a> {
-    /// Who, when, which.
+    /// The header.
     pub header: TxnHeader,
-    /// What.
+    /// The body.
     pub txn: Txn<'a>,
-    /// The digest after it.
+    /// The tree digest after the transaction.
     pub digest: Option<TxnDigest>,
 }
 
 impl<'a> TxnRecord<'a> {
-    /// Reads it.
+    /// Decodes the record.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let header = TxnHeader::decode(&mut reader)?;
@@ -325,11 +325,11 @@ impl<'a> TxnRecord<'a> {
             TxnDigest::LEN.. => Some(TxnDigest { version: reader.i32()?, tree: reader.i64()?.cast_unsigned() }),
             _ => None,
         };
-        // Version 0 stands for no digest in records that something follows (see `session_key`).
+        // Version 0 means no digest. It is a placeholder in records with trailing data (see `session_key`).
         Ok(Self { header, txn, digest: digest.filter(|digest| digest.version != 0) })
     }
 
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.header.encode(out);
         self.txn.encode(out);

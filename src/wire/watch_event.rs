@@ -1,11 +1,11 @@
-//! What a server tells a client that left a watch.
+//! Watch notifications from the server to a client.
 
 use super::error_code::ErrorCode;
 use super::header::{ReplyHeader, Xid};
 use super::jute::{DecodeError, Put, Reader, put_frame};
 use crate::ids::Zxid;
 
-/// What happened (Apache's `Watcher.Event.EventType`).
+/// The type of a watch event (Apache's `Watcher.Event.EventType`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(i32)]
 pub enum EventType {
@@ -17,13 +17,13 @@ pub enum EventType {
     NodeDeleted = 2,
     /// A znode's data was set.
     NodeDataChanged = 3,
-    /// A znode's children were added to or removed from.
+    /// A child of the znode was created or deleted.
     NodeChildrenChanged = 4,
-    /// A data watch was removed on the client's wish.
+    /// A data watch was removed at the client's request.
     DataWatchRemoved = 5,
-    /// A child watch was removed on the client's wish.
+    /// A child watch was removed at the client's request.
     ChildWatchRemoved = 6,
-    /// A persistent watch was removed on the client's wish.
+    /// A persistent watch was removed at the client's request.
     PersistentWatchRemoved = 7,
 }
 
@@ -44,12 +44,12 @@ pub struct WatcherEvent<'a> {
     pub event: i32,
     /// [`KeeperState`] by number.
     pub state: i32,
-    /// Where it happened.
+    /// The path of the affected znode.
     pub path: &'a str,
 }
 
 impl WatcherEvent<'_> {
-    /// Appends it.
+    /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.event);
         out.put_i32(self.state);
@@ -57,7 +57,7 @@ impl WatcherEvent<'_> {
     }
 }
 
-/// Appends the whole frame that tells a client of `event` at `path`, caused by the transaction `zxid`.
+/// Appends a complete notification frame for `event` at `path`, caused by the transaction `zxid`.
 pub fn put_event_frame(out: &mut Vec<u8>, event: EventType, path: &str, zxid: Zxid) {
     put_frame(out, |out| {
         ReplyHeader { xid: Xid::NOTIFICATION, zxid, err: ErrorCode::OK }.encode(out);
@@ -65,7 +65,7 @@ pub fn put_event_frame(out: &mut Vec<u8>, event: EventType, path: &str, zxid: Zx
     });
 }
 
-/// Reads an event behind its reply header.
+/// Decodes the event that follows a reply header. Returns its type, state and path.
 pub fn decode_event(reader: &mut Reader<'_>) -> Result<(i32, i32, String), DecodeError> {
     Ok((reader.i32()?, reader.i32()?, reader.ustring()?.into_owned()))
 }
