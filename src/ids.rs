@@ -1,13 +1,14 @@
-//! The numbers that name things: transactions, epochs, sessions, servers.
+//! Identifiers of transactions, epochs, sessions and servers.
 //!
-//! Each is a type of its own, so that a session id can never be handed over where a zxid is meant. They are plain
-//! copies of the 64-bit numbers that ZooKeeper puts on the wire; the arithmetic that has a meaning is here, and no other.
+//! Each has its own type, so that a session id cannot be passed as a zxid. They wrap the numbers that ZooKeeper puts on
+//! the wire and offer only the arithmetic that makes sense for them.
 
 use std::fmt;
 
-/// A transaction's number: the epoch of the leader that proposed it in the high 32 bits, a counter in the low ones.
+/// A transaction id: the epoch of the proposing leader in the high 32 bits, a counter in the low 32 bits.
 ///
-/// Ordered as ZooKeeper orders them (as signed numbers; epochs stay far below 2^31). `Zxid::ZERO` is "nothing yet".
+/// Zxids compare as signed numbers, as in ZooKeeper. Epochs stay far below 2^31. `Zxid::ZERO` means "no transaction
+/// yet".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(transparent)]
 pub struct Zxid(pub i64);
@@ -30,7 +31,7 @@ impl Zxid {
         Epoch((self.0 >> 32) as u32)
     }
 
-    /// Its place within the epoch; 0 is the epoch's start and names no transaction.
+    /// The position within the epoch. 0 marks the start of the epoch and identifies no transaction.
     pub const fn counter(self) -> u32 {
         self.0 as u32
     }
@@ -38,7 +39,7 @@ impl Zxid {
     /// The next zxid of the same epoch.
     ///
     /// # Panics
-    /// At the end of the epoch: the caller has to begin a new epoch before that.
+    /// If the counter is exhausted. The caller must start a new epoch before that.
     #[must_use]
     pub fn next(self) -> Self {
         assert!(self.counter() != Self::COUNTER_MAX, "zxid counter rolled over within epoch {}", self.epoch().0);
@@ -52,22 +53,22 @@ impl fmt::Debug for Zxid {
     }
 }
 
-/// Prints as ZooKeeper's operators know it: hexadecimal with `0x` before it.
+/// Prints hexadecimal with a `0x` prefix, as ZooKeeper does.
 impl fmt::Display for Zxid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "0x{:x}", self.0)
     }
 }
 
-/// A leader's term of office.
+/// The number of a leader's term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct Epoch(pub u32);
 
 impl Epoch {
-    /// How many epochs one peer that has not proved its identity may raise those of the others. Each epoch in between was a leader
-    /// that a quorum elected and that failed. More than that is the disk of another ensemble, or an attack: epochs are kept for
-    /// ever, and there are only 2^31 of them.
+    /// The largest epoch increase accepted from an unauthenticated peer. Each skipped epoch stands for a leader that a
+    /// quorum elected and that failed. A larger jump means a disk from another ensemble, or an attack. Epochs never
+    /// decrease, and there are only 2^31 of them.
     pub const LEAP_MAX: u32 = 1 << 16;
 
     /// Whether a peer may raise `known` to this epoch; see [`Self::LEAP_MAX`].
@@ -76,8 +77,8 @@ impl Epoch {
     }
 }
 
-/// Identifies a history. The first leader of an ensemble draws it at random, and members save it with the data. Only our servers know it.
-/// 0: unknown.
+/// Identifies a history. The first leader of an ensemble chooses it at random, and members save it with the data.
+/// Apache ZooKeeper has no such id. 0 means unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -98,7 +99,7 @@ impl HistoryId {
 pub struct SessionId(pub i64);
 
 impl SessionId {
-    /// "No session yet": what a client sends to get a new one, and what a refused one is answered with.
+    /// No session. A client sends it to request a new session, and the server replies with it to reject a session.
     pub const NONE: Self = Self(0);
 }
 

@@ -1,18 +1,18 @@
-//! Time as plain numbers, so that no core can read a clock: the shells read it and hand it in.
+//! Time as plain numbers, so that no core can read a clock. The I/O layer reads the clock and passes the time in.
 //!
-//! Two kinds that must not be mixed: [`Instant`] only ever goes forward and measures waits; [`WallTime`] is what stands in a
+//! The two types must not be mixed. [`Instant`] is monotonic and measures durations. [`WallTime`] is stored in a
 //! znode's `ctime` and `mtime`, and may jump.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Microseconds on a monotonic clock whose start means nothing.
+/// Microseconds on a monotonic clock with an arbitrary origin.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// How long after `earlier` this is; zero if it is not after it.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
@@ -39,7 +39,7 @@ impl Sub<Duration> for Instant {
     }
 }
 
-/// Milliseconds since 1970, as ZooKeeper stamps them.
+/// Milliseconds since the Unix epoch, as in ZooKeeper's timestamps.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct WallTime(pub i64);
