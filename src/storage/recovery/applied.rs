@@ -1,4 +1,4 @@
-//! The state while the log is applied to it.
+//! Applies replayed transactions to the tree and the session table.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(in crate::storage) struct Applied {
     pub(in crate::storage) sessions: BTreeMap<SessionId, i32>,
     pub(in crate::storage) transactions: u64,
     pub(in crate::storage) digest_mismatches: (u64, Option<Zxid>),
-    /// Before this transaction the tree may hold later changes, and digests tell nothing.
+    /// Digests are compared from this zxid on. Before it, the tree may already contain later changes.
     pub(in crate::storage) compares_from: Zxid,
     changes: Vec<Change>,
 }
@@ -36,7 +36,7 @@ impl Applied {
             };
             let txn = TxnRecord::decode(record.payload).map_err(|error| unusable(error.to_string()))?;
             if txn.header.zxid != record.zxid {
-                return Err(unusable(format!("its header says {}", txn.header.zxid)));
+                return Err(unusable(format!("its header has zxid {}", txn.header.zxid)));
             }
             self.transaction(&txn);
             if let Some(change) = KeyChange::of_record(record.payload) {
