@@ -34,7 +34,7 @@ pub enum FollowError {
         error: DecodeError,
     },
     /// It is not behind what has been applied.
-    #[error("transaction {zxid} comes behind {last}")]
+    #[error("transaction {zxid} is out of order: {last} is already applied")]
     OutOfOrder {
         /// The record's.
         zxid: Zxid,
@@ -142,7 +142,7 @@ impl Pipeline {
         record: &'r [u8],
         changes: &mut Vec<Change>,
     ) -> Result<Followed<'r>, FollowError> {
-        assert_ne!(self.sessions.duty(), Duty::Leader, "a leader follows nobody");
+        assert_ne!(self.sessions.duty(), Duty::Leader, "a leader must not apply transactions as a follower");
         let undecodable = |error| {
             let header = TxnHeader::decode(&mut crate::wire::jute::Reader::new(record));
             FollowError::Undecodable { zxid: header.map_or(self.zxid, |header| header.zxid), error }

@@ -61,8 +61,8 @@ impl Pipeline {
     /// # Panics
     /// If the epoch is not behind that of the last transaction, or the server is not in an ensemble.
     pub fn begin_epoch(&mut self, epoch: Epoch, mono: Instant) {
-        assert!(self.ensemble.is_some(), "one server alone has no epochs");
-        assert!(epoch > self.zxid.epoch(), "epoch {} begins behind {}", epoch.0, self.zxid);
+        assert!(self.ensemble.is_some(), "a standalone server has no epochs");
+        assert!(epoch > self.zxid.epoch(), "epoch {} is not newer than zxid {}", epoch.0, self.zxid);
         self.zxid = Zxid::new(epoch, 0);
         self.sessions.lead(mono);
         self.resume_key();

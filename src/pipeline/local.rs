@@ -208,8 +208,7 @@ impl Pipeline {
     /// Takes a session out of the local ones until its createSession is committed. Returns timeout and connection.
     fn take_local(&mut self, session: SessionId) -> (i32, Owner) {
         let timeout_ms = self.local.timeout_ms(session);
-        let timeout_ms =
-            timeout_ms.unwrap_or_else(|| panic!("session {session} is to be upgraded but is no local one"));
+        let timeout_ms = timeout_ms.unwrap_or_else(|| panic!("cannot upgrade session {session}: not a local session"));
         let owner = self.local.owner(session).expect("a local session is created by a connection");
         self.local.remove(session);
         self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false, was_local: true });

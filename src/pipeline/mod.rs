@@ -733,7 +733,7 @@ fn multi_results(subs: &[SubTxn<'_>], create2s: &[u32], applied: &Applied, out: 
             Txn::Delete { .. } => MultiResult::Delete,
             Txn::SetData { .. } => MultiResult::SetData { stat: stat_of(applied.stat) },
             Txn::Check { .. } => MultiResult::Check,
-            other => unreachable!("{other:?} is none of a multi's, and the tree does not look at it"),
+            other => unreachable!("{other:?} is not valid in a multi, and the tree skips it"),
         };
         result.encode(out);
     }

@@ -76,7 +76,7 @@ pub const fn is_long(op: OpCode) -> bool {
 ///
 /// # Panics
 /// If it is not a read.
-#[expect(clippy::too_many_arguments, reason = "each is a thing of its own, and the callers have them apart")]
+#[expect(clippy::too_many_arguments, reason = "the arguments are unrelated, and callers hold them separately")]
 pub fn answer(
     view: &View,
     options: &auth::Options,
@@ -240,7 +240,7 @@ impl<'a> Answer<'a> {
                 }
             }
             OpCode::PING => {}
-            other => panic!("{other} is no read: it must not be given to `answer`"),
+            other => panic!("{other} is not a read: it must not be passed to `answer`"),
         }
         Ok(())
     }

@@ -112,16 +112,16 @@ fn changed(quorum: &QuorumView, wish: &ReconfigRequest<'_>, zxid: Zxid) -> Resul
     };
     let changed = quorum.newest.changed(&change, zxid.0, quorum.rules).map_err(|refused| match refused {
         ChangeRefused::Arguments(why) => {
-            tracing::info!(why, "a reconfiguration is refused");
+            tracing::info!(why, "reconfiguration rejected");
             ErrorCode::BAD_ARGUMENTS
         }
         ChangeRefused::Number(why) => {
-            tracing::info!(why, "a reconfiguration is refused");
+            tracing::info!(why, "reconfiguration rejected");
             ErrorCode::MARSHALLING_ERROR
         }
     })?;
     if !changed.contains_quorum(quorum.synced.iter().copied()) {
-        tracing::info!(synced = ?quorum.synced, "a reconfiguration is refused: these are no quorum of what is asked for");
+        tracing::info!(synced = ?quorum.synced, "reconfiguration rejected: the synced servers are not a quorum of the new configuration");
         return Err(ErrorCode::NEW_CONFIG_NO_QUORUM);
     }
     Ok(changed)

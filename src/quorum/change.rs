@@ -78,7 +78,7 @@ impl Membership {
         rules: ChangeRules,
     ) -> Result<Self, ChangeRefused> {
         if self.quorums != Quorums::Majority {
-            return Err(arguments("servers cannot join or leave groups: name all members"));
+            return Err(arguments("incremental changes do not work with groups: list all members"));
         }
         let mut members = self.members.clone();
         for word in words(leaving.unwrap_or_default(), ',') {
@@ -193,9 +193,9 @@ mod tests {
         is_argument(some("server.4=d:1:2|e:1:2;9", ""), "more than one address");
         is_argument(some("", "1,2"), "fewer than 2");
         is_argument(some("server.1=a:1:2:observer;3,server.2=b:1:2:observer;3", ""), "fewer than 2");
-        is_argument(all(""), "nobody votes");
+        is_argument(all(""), "no voting member");
         is_argument(all("server.1=a:1:2"), "fewer than 2");
-        is_argument(all("server.1=a:1:2,tickTime=3"), "says nothing about members");
+        is_argument(all("server.1=a:1:2,tickTime=3"), "is not a membership key");
         for made in
             [some("server.x=d:1:2;9", ""), some("", "one"), all("server.x=a:1:2"), all("server.1=a:1:2:observer")]
         {

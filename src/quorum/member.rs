@@ -183,7 +183,7 @@ impl Member {
         if servers.len() > 1 && !multi_address {
             return Err(QuorumError::conflict(
                 "more than one address for a server, while multiAddress.enabled is false",
-                "name one address, or set multiAddress.enabled=true on all servers",
+                "use one address, or set multiAddress.enabled=true on all servers",
             ));
         }
         let mut addresses = Vec::new();
@@ -198,7 +198,7 @@ impl Member {
             if quorum.port == election.port {
                 return Err(QuorumError::conflict(
                     format!("quorum port and election port are both {}", quorum.port),
-                    "give the election a port of its own",
+                    "use a different election port",
                 ));
             }
             addresses.push(PeerAddress { quorum, election });

@@ -128,7 +128,10 @@ impl Membership {
     /// If a line is not one of those that make a configuration, or they contradict each other, or nobody votes.
     pub fn parse_text(text: &str) -> Result<Self, QuorumError> {
         if text.len() > TEXT_MAX {
-            return Err(QuorumError::form(format!("a configuration of {} bytes", text.len()), "send a shorter one"));
+            return Err(QuorumError::form(
+                format!("configuration of {} bytes is too long", text.len()),
+                "send a shorter one",
+            ));
         }
         let mut lines = BTreeMap::new();
         for line in text.split(['\n', '\r']) {
@@ -160,7 +163,7 @@ impl Membership {
                     if groups.insert(id, group).is_some() {
                         return Err(QuorumError::conflict(
                             format!("server {} is in more than one group", id.0),
-                            "name each server in one group",
+                            "list each server in only one group",
                         ));
                     }
                 }
@@ -176,15 +179,19 @@ impl Membership {
                 })?;
             } else {
                 return Err(QuorumError::form(
-                    format!("\"{key}\" says nothing about members"),
-                    "only server.N, group.N, weight.N and version make a configuration",
+                    format!("\"{key}\" is not a membership key"),
+                    "use only server.N, group.N, weight.N and version",
                 ));
             }
         }
         let quorums = if hierarchical { Quorums::Hierarchical { groups, weights } } else { Quorums::Majority };
         let membership = Self::new(members, quorums, version)?;
         if membership.participants().next().is_none() {
-            return Err(QuorumError::new(QuorumErrorKind::NoVoter, "nobody votes", "name at least one participant"));
+            return Err(QuorumError::new(
+                QuorumErrorKind::NoVoter,
+                "no voting member",
+                "configure at least one participant",
+            ));
         }
         Ok(membership)
     }
@@ -198,7 +205,7 @@ fn number_of(key: &str) -> Result<i64, QuorumError> {
 fn number(text: &str) -> Result<i64, QuorumError> {
     text.trim().parse().map_err(|_| {
         let problem = format!("\"{text}\" is not a number");
-        QuorumError::new(QuorumErrorKind::Number, problem, "give a server's or group's number")
+        QuorumError::new(QuorumErrorKind::Number, problem, "use an integer for server ids, group ids and weights")
     })
 }
 
@@ -290,9 +297,9 @@ mod tests {
             ("server.one=a:1:2", "\"one\" is not a number"),
             ("server.1=a:1:2\ngroup=1", "\"group\" is not a number"),
             ("server.1=a:1:2\nversion=x", "not a hexadecimal number"),
-            ("server.1=a:1:2\ntickTime=2000", "\"tickTime\" says nothing about members"),
-            ("server.1=a:1:2:observer", "nobody votes"),
-            ("", "nobody votes"),
+            ("server.1=a:1:2\ntickTime=2000", "\"tickTime\" is not a membership key"),
+            ("server.1=a:1:2:observer", "no voting member"),
+            ("", "no voting member"),
             (&many, "more than 255 servers"),
         ] {
             let error = Membership::parse_text(text).unwrap_err();

@@ -127,7 +127,7 @@ impl AclTable {
         self.chunks
             .get(at / CHUNK)
             .and_then(|chunk| chunk.get(at % CHUNK)?.as_ref())
-            .unwrap_or_else(|| panic!("{id:?} is not a list of this version"))
+            .unwrap_or_else(|| panic!("{id:?} is not an ACL of this version"))
     }
 
     /// All but the open list that has no number.

@@ -23,13 +23,13 @@ use crate::wire::session_key::SessionKey;
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum LoadError {
     /// No znode at "/".
-    #[error("there is no root")]
+    #[error("the root znode is missing")]
     NoRoot,
     /// The znode's parent is not there, or its path is none.
     #[error("the znode {0} has no parent")]
     DanglingParent(SharedStr),
     /// Two znodes with one path.
-    #[error("the znode {0} is there twice")]
+    #[error("the znode {0} appears twice")]
     Duplicate(SharedStr),
     /// The znode names a list that is not in the table.
     #[error("the znode {0} has an unknown access control list")]

@@ -212,12 +212,9 @@ impl View {
             }
             steps_left -= 1;
             visit(znode);
-            open.extend(
-                znode
-                    .children
-                    .iter()
-                    .map(|child| self.znode(&child.0).unwrap_or_else(|| panic!("{} is a child but no znode", child.0))),
-            );
+            open.extend(znode.children.iter().map(|child| {
+                self.znode(&child.0).unwrap_or_else(|| panic!("{} is listed as a child but does not exist", child.0))
+            }));
         }
         true
     }

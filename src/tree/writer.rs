@@ -354,7 +354,7 @@ impl Tree {
         let data = create.data.map(SharedBytes::from);
         let znode = Znode::new(path.clone(), data, acl, stat, &self.options.node_options());
         let stat = znode.stat();
-        assert!(!self.add(znode), "{path} was created in the place of another");
+        assert!(!self.add(znode), "creating {path} replaced an existing znode");
         self.subtrees.replace(self.head.seed, &path, Usage::default(), Usage::of_znode(stat.data_length as usize));
 
         if let Some(subject) = quota_subject(&parent_path) {
@@ -386,7 +386,7 @@ impl Tree {
         }
         let (parent_path, parent_acl) = (parent.path.clone(), parent.acl_id());
 
-        let znode = head.znode(path).unwrap_or_else(|| panic!("{path} is a child but no znode"));
+        let znode = head.znode(path).unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"));
         let (path, acl, bytes) = (znode.path.clone(), znode.acl_id(), znode.data_len());
         let acl_entry = Arc::clone(head.acl(acl));
         if znode.num_children() > 0 {
@@ -492,8 +492,8 @@ impl Tree {
     /// Takes a znode without children out, all but its parent's entry for it.
     fn remove(&mut self, path: &SharedStr) {
         let head = &mut self.head;
-        let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("{path} to be removed is no znode"));
-        assert!(znode.children.is_empty(), "{path} to be removed has children");
+        let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
+        assert!(znode.children.is_empty(), "cannot remove {path}: it has children");
         head.digest = head.digest.wrapping_sub(znode.digest());
         head.data_size -= size_of_znode(znode);
         let acl = znode.acl_id();

@@ -89,7 +89,7 @@ impl Marks {
     const KIND_SHIFT: u32 = 29;
     const IS_DIGESTED: u32 = 1 << 31;
     const ACL: u32 = (1 << Self::KIND_SHIFT) - 1;
-    const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is that of the open list");
+    const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
         // Of the open list's number, all ones, all ones are left.

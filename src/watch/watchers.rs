@@ -9,8 +9,7 @@ use super::{ALL, MODE_BITS, Modes, Watcher};
 #[derive(Clone, Debug)]
 pub(super) struct Watchers(Words);
 
-const _: () =
-    assert!(Watcher::MAX << MODE_BITS | ALL == FREE, "the mark of a free place is the first watcher too many");
+const _: () = assert!(Watcher::MAX << MODE_BITS | ALL == FREE, "the free marker must be the first invalid watcher");
 
 impl Watchers {
     pub(super) const NONE: Self = Self(Words::NONE);

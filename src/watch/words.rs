@@ -12,7 +12,7 @@ pub(super) enum Words {
     Many(Vec<u32>),
 }
 
-const _: () = assert!(size_of::<Words>() == size_of::<Vec<u32>>(), "the few must not cost more than the many");
+const _: () = assert!(size_of::<Words>() == size_of::<Vec<u32>>(), "inline storage must not be larger than a Vec");
 
 impl Default for Words {
     fn default() -> Self {
@@ -39,7 +39,7 @@ impl Words {
     }
 
     pub(super) fn insert(&mut self, at: usize, word: u32) {
-        debug_assert!(word != FREE, "the mark of a free place is no word");
+        debug_assert!(word != FREE, "the free marker cannot be stored");
         match self {
             Self::Few(words) if words[FEW - 1] == FREE => {
                 words.copy_within(at..FEW - 1, at + 1);

@@ -52,7 +52,7 @@ impl fmt::Debug for Users {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refused {
     /// Longer than [`MESSAGE_BYTES_MAX`].
-    #[error("a message of {0} bytes")]
+    #[error("message of {0} bytes is too long")]
     TooLong(usize),
     /// Not a list of directives.
     #[error("malformed: {0}")]
@@ -61,13 +61,13 @@ pub enum Refused {
     #[error("{0} is missing")]
     Missing(&'static str),
     /// A directive that says something else than what was agreed.
-    #[error("{0} is not what it has to be")]
+    #[error("{0} has an unexpected value")]
     Mismatch(&'static str),
     /// No such user, or the wrong password: which of the two stays unsaid.
     #[error("unknown user or wrong password")]
     WrongPassword,
     /// It has had its turn.
-    #[error("the exchange is over already")]
+    #[error("the exchange has already ended")]
     Over,
 }
 
@@ -244,17 +244,17 @@ fn parse(message: &[u8]) -> Result<BTreeMap<&'static str, Vec<u8>>, Refused> {
         let len = rest.iter().position(|byte| *byte == b'=').ok_or(Refused::Malformed("a key without a value"))?;
         let key = rest[..len].trim_ascii_end();
         if key.is_empty() || key.iter().any(|byte| matches!(byte, b',' | b'"') || byte.is_ascii_whitespace()) {
-            return Err(Refused::Malformed("a key"));
+            return Err(Refused::Malformed("invalid key"));
         }
         let (value, after) = value(rest[len + 1..].trim_ascii_start())?;
         rest = after.trim_ascii_start();
         if !matches!(rest, [] | [b',', ..]) {
-            return Err(Refused::Malformed("something behind a value"));
+            return Err(Refused::Malformed("unexpected text after a value"));
         }
         if let Some(known) = KNOWN.iter().find(|known| key.eq_ignore_ascii_case(known.as_bytes()))
             && found.insert(*known, value).is_some()
         {
-            return Err(Refused::Malformed("a directive that stands twice"));
+            return Err(Refused::Malformed("duplicate directive"));
         }
     }
 }
@@ -270,9 +270,9 @@ fn value(text: &[u8]) -> Result<(Vec<u8>, &[u8]), Refused> {
     loop {
         match bytes.next() {
             Some(b'"') => return Ok((value, bytes.as_slice())),
-            Some(b'\\') => value.push(*bytes.next().ok_or(Refused::Malformed("an open quote"))?),
+            Some(b'\\') => value.push(*bytes.next().ok_or(Refused::Malformed("unterminated quoted string"))?),
             Some(byte) => value.push(*byte),
-            None => return Err(Refused::Malformed("an open quote")),
+            None => return Err(Refused::Malformed("unterminated quoted string")),
         }
     }
 }
@@ -348,12 +348,12 @@ mod tests {
             ("nonce=\"eI", "nonce=\"eJ", Mismatch("nonce")),
             ("username=", "user=", Missing("username")),
             ("response=", "respons=", Missing("response")),
-            ("charset=utf-8", "charset=utf-8,charset=utf-8", Malformed("a directive that stands twice")),
-            ("charset=utf-8", "charset=utf-8,foo", Malformed("a key")),
-            ("qop=auth", "qop=\"auth", Malformed("an open quote")),
-            ("qop=auth", "qop=\"auth\\", Malformed("an open quote")),
+            ("charset=utf-8", "charset=utf-8,charset=utf-8", Malformed("duplicate directive")),
+            ("charset=utf-8", "charset=utf-8,foo", Malformed("invalid key")),
+            ("qop=auth", "qop=\"auth", Malformed("unterminated quoted string")),
+            ("qop=auth", "qop=\"auth\\", Malformed("unterminated quoted string")),
             ("qop=auth", "qop", Malformed("a key without a value")),
-            ("qop=auth", "qop=\"auth\"x", Malformed("something behind a value")),
+            ("qop=auth", "qop=\"auth\"x", Malformed("unexpected text after a value")),
             ("\"jack\"", "\"\u{0}\"", WrongPassword),
         ] {
             assert!(JAVA.contains(from), "{from}");

@@ -365,7 +365,7 @@ fn learners_let_nobody_expire_and_report_whom_they_heard() {
 }
 
 #[test]
-#[should_panic(expected = "follows nobody")]
+#[should_panic(expected = "a leader must not apply")]
 fn a_leader_that_follows_is_our_own_mistake() {
     let bench = Bench::new();
     let mut pipeline = follower(&Options::default());

@@ -82,7 +82,7 @@ fn zookeeper_1277_the_counter_does_not_roll_over() {
 }
 
 #[test]
-#[should_panic(expected = "begins behind")]
+#[should_panic(expected = "is not newer than")]
 fn an_epoch_that_is_over_does_not_begin_again() {
     let mut bench = led(Options::default());
     bench.pipeline.begin_epoch(Epoch(1), MONO);

@@ -105,7 +105,7 @@ impl<E: Entry> Leaves<E> {
         for place in places {
             for leaf in &mut self.leaves[place] {
                 let leaf = std::mem::replace(leaf, (0, Slot::EMPTY));
-                assert!(leaf.1.weight() > 0, "an entry was to be in two maps");
+                assert!(leaf.1.weight() > 0, "an entry cannot be in two maps");
                 scratch.0.push(leaf);
             }
         }

@@ -282,7 +282,7 @@ impl Heap {
             if version.number < to {
                 break;
             }
-            assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind left behind");
+            assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
             // A node here was retired after `to`: had it been at `to` or before, its bag would be that of a version
             // before `to`. So it belongs to `to` again exactly if it had been created by then.
             let stats = &mut self.stats;
@@ -307,7 +307,7 @@ impl Heap {
     pub(super) fn absorb(&mut self, mut other: Self) {
         assert!(self.seed == other.seed, "the other heap's maps hash with another seed");
         let is_uncut = |heap: &Self| heap.versions.is_empty() && heap.current == FIRST_VERSION;
-        assert!(is_uncut(self) && is_uncut(&other), "a version was cut of one of the heaps");
+        assert!(is_uncut(self) && is_uncut(&other), "one of the heaps has already cut a version");
         self.pool.absorb(mem::replace(&mut other.pool, Pool::new()));
         let HeapStats { nodes, bytes, .. } = mem::take(&mut other.stats);
         self.stats.nodes += nodes;
@@ -343,7 +343,7 @@ impl Heap {
     /// The node is alive, no bag holds it, and no root of the current version reaches it any more.
     pub(super) unsafe fn retire(&mut self, node: Node) {
         let created = node.version();
-        debug_assert!(created <= self.current, "a node of the future");
+        debug_assert!(created <= self.current, "node is newer than the current version");
         let newest = self.versions.iter_mut().rev().find(|version| version.pin.is_some());
         match newest {
             Some(newest) if created <= newest.number => {

@@ -660,7 +660,7 @@ fn rewind_twice_with_newer_versions_still_read() {
 }
 
 #[test]
-#[should_panic(expected = "which a rewind left behind")]
+#[should_panic(expected = "which a rewind abandoned")]
 fn rewind_to_an_abandoned_version_is_refused() {
     let mut heap = Heap::new(0);
     let first = heap.cut();

@@ -180,9 +180,9 @@ fn znodes_that_are_no_tree_are_an_error() {
     world.create("/a/b", "");
     let view = world.tree.view();
     let error = |paths: &[&str]| reload(view, paths).err().map(|error| error.to_string());
-    assert_eq!(error(&[]).as_deref(), Some("there is no root"));
+    assert_eq!(error(&[]).as_deref(), Some("the root znode is missing"));
     assert_eq!(error(&["/a/b", "/"]).as_deref(), Some("the znode /a/b has no parent"));
-    assert_eq!(error(&["/", "/a", "/a"]).as_deref(), Some("the znode /a is there twice"));
+    assert_eq!(error(&["/", "/a", "/a"]).as_deref(), Some("the znode /a appears twice"));
 }
 
 #[test]
@@ -199,8 +199,8 @@ fn parts_that_are_no_tree_are_an_error() {
     };
     let error = |paths| load(paths, AclId::OPEN).err().map(|error| error.to_string());
     assert_eq!(error(&[&["/", "/a"], &["/a/b"]]), None);
-    assert_eq!(error(&[&[], &["/a"]]).as_deref(), Some("there is no root"));
-    assert_eq!(error(&[&["/", "/a"], &["/b", "/a"]]).as_deref(), Some("the znode /a is there twice"));
+    assert_eq!(error(&[&[], &["/a"]]).as_deref(), Some("the root znode is missing"));
+    assert_eq!(error(&[&["/", "/a"], &["/b", "/a"]]).as_deref(), Some("the znode /a appears twice"));
     assert_eq!(error(&[&["/", "/a"], &["/b/c"]]).as_deref(), Some("the znode /b/c has no parent"));
     assert_eq!(error(&[&["/", "/a"], &["/a/", "/b"]]).as_deref(), Some("the znode /a/ has no parent"));
     assert_eq!(error(&[&["/", "nowhere"]]).as_deref(), Some("the znode nowhere has no parent"));

@@ -204,7 +204,7 @@ fn an_entry_is_in_one_map_only() {
 }
 
 #[test]
-#[should_panic(expected = "a version was cut")]
+#[should_panic(expected = "has already cut a version")]
 fn a_map_is_built_before_the_first_version_is_cut() {
     let mut heap = Heap::new(5);
     heap.cut();
