@@ -1,5 +1,5 @@
-//! Who may do what: the check of every operation (Apache's `ZooKeeperServer.checkACL`) and what becomes of the list that a
-//! request brings (`PrepRequestProcessor.fixupACL`).
+//! Access control: the permission check of every operation (Apache's `ZooKeeperServer.checkACL`) and the normalization
+//! of the ACL in a request (`PrepRequestProcessor.fixupACL`).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use crate::tree::AclEntry;
 use crate::wire::acl::{Acl, AclList, Id, Perms};
 use crate::wire::error_code::ErrorCode;
 
-/// Whether a client of these identities has any of the permissions `wanted` by this list.
+/// Checks that the ACL grants at least one of the `wanted` permissions to a client with these identities.
 ///
 /// # Errors
 /// NO_AUTH.
@@ -31,14 +31,14 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
     if identities.iter().any(is_allowed) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
-/// With more identities than this, the results of a client's checks are remembered.
+/// Check results are cached for clients with more identities than this.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// The result of a check, and its list, so that no other list takes its address.
+/// The result of a check. It keeps the ACL alive so that no other ACL can reuse its address.
 type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 
-/// The results of the checks of one request, by the address of the list and the permissions. The operations of a request mostly ask the
-/// same again, and a client may have a thousand identities. Nothing is made for a client of few.
+/// Caches the check results of one request, keyed by ACL address and permissions. The operations of a request mostly
+/// repeat the same check, and a client may have a thousand identities. Allocates nothing for a client with few.
 #[derive(Default)]
 pub(super) struct Verdicts(RefCell<Option<Known>>);
 
@@ -48,7 +48,7 @@ struct Known {
 }
 
 impl Verdicts {
-    /// As [`check`], always of the same client.
+    /// Like [`check`], but cached. All calls must be for the same client.
     #[inline]
     pub(super) fn check(
         &self,
@@ -84,11 +84,12 @@ impl Verdicts {
     }
 }
 
-/// If a list has so many times as many entries as the client has identities, or the other way round, each of the fewer is searched for.
+/// If ACL entries outnumber identities by this factor, or the reverse, each item of the shorter list is found by binary
+/// search.
 const MUCH_LONGER: usize = 8;
 
-/// The digest identities of a client in order, as places in the list of all. There may be a thousand of them, and one request
-/// can name tens of thousands of lists.
+/// A client's digest identities, sorted, as indices into its identity list. There may be a thousand of them, and one
+/// request can involve tens of thousands of ACLs.
 struct Sorted {
     digests: Vec<usize>,
     others: Vec<usize>,
@@ -119,7 +120,7 @@ impl Sorted {
                 perms.intersects(wanted) && self.digests.binary_search_by(|&at| id_at(at).cmp(id)).is_ok()
             })
         } else {
-            // Both are in order: one walk along both takes less than a search for each.
+            // Both lists are sorted, so one merge pass is cheaper than a search per item.
             let mut mine = self.digests.iter().map(|&at| id_at(at)).peekable();
             named.any(|(id, perms)| {
                 while mine.next_if(|mine| *mine < id).is_some() {}
@@ -134,13 +135,13 @@ impl Sorted {
     }
 }
 
-/// The list that is to be stored for the one that a request brings: without repetitions, every entry well formed, and `auth`
-/// replaced by the identities that the client has proved.
+/// Returns the ACL to store for the ACL in a request. Removes duplicates, validates each entry, and replaces `auth`
+/// with the client's authenticated identities.
+///
+/// `hash` must be unpredictable for clients.
 ///
 /// # Errors
-/// INVALID_ACL, also for a list that would be longer than `bytes_max`: a few entries `auth` can stand for gigabytes.
-///
-/// `hash` is one that clients cannot predict.
+/// INVALID_ACL, also if the result would exceed `bytes_max`: a few `auth` entries can expand to gigabytes.
 pub fn fixup<'a>(
     list: &AclList<'a>,
     identities: &[Id<'_>],
@@ -185,13 +186,13 @@ pub fn fixup<'a>(
     Ok(AclList::from_entries(stored.iter()))
 }
 
-/// How many of a list's entries `auth` are replaced by the client's identities; see [`with_one_auth`].
+/// How many `auth` entries of an ACL are expanded to the client's identities; see [`with_one_auth`].
 pub(super) fn auth_entries(brought: usize, identities: usize) -> usize {
     if identities > FEW_IDENTITIES { brought.min(1) } else { brought }
 }
 
-/// For a client of many identities, one entry `auth` with the permissions of all of them, in the place of the first: each would
-/// store all of its identities again. Who may do what stays the same.
+/// For a client with many identities, merges all `auth` entries into the first one. Otherwise each entry would store
+/// all identities again. The effective permissions do not change.
 fn with_one_auth(mut entries: Vec<Acl<'_>>, identities: usize) -> Vec<Acl<'_>> {
     let is_auth = |acl: &Acl<'_>| acl.id.scheme == "auth";
     let auths = entries.iter().filter(|acl| is_auth(acl)).count();
@@ -209,8 +210,8 @@ fn with_one_auth(mut entries: Vec<Acl<'_>>, identities: usize) -> Vec<Acl<'_>> {
     entries
 }
 
-/// The entries of a list in their order, each once (`PrepRequestProcessor.removeDuplicates`). A list may have 40,000 entries: they are
-/// compared only with those of the same hash.
+/// Removes duplicate entries and keeps the order (`PrepRequestProcessor.removeDuplicates`). An ACL may have 40,000
+/// entries, so only entries with the same hash are compared.
 fn without_repetitions<'l>(list: &'l AclList<'_>, hash: impl Fn(&[u8]) -> u64) -> Vec<Acl<'l>> {
     let mut entries: Vec<Acl<'l>> = list.iter().collect();
     let hash_of = |acl: &Acl<'_>| {
@@ -234,8 +235,8 @@ fn without_repetitions<'l>(list: &'l AclList<'_>, hash: impl Fn(&[u8]) -> u64) -
     entries
 }
 
-/// A list as somebody may see it who may read the znode but not administer it: without the hashes of digests, which could be
-/// tried for their passwords (CVE-2019-0201).
+/// The ACL as shown to a client with READ but not ADMIN permission. Digest hashes are masked because they allow
+/// password guessing (CVE-2019-0201).
 pub(super) fn masked(entry: &AclEntry) -> AclList<'static> {
     let entries: Vec<Acl<'_>> = entry
         .list
@@ -260,7 +261,7 @@ mod tests {
         AclList::from_entries(entries.iter())
     }
 
-    /// Many texts have the same.
+    /// Collides often, on purpose.
     fn weak_hash(text: &[u8]) -> u64 {
         text.last().map_or(0, |last| u64::from(last % 4))
     }

@@ -1,10 +1,10 @@
-//! Who a client is: the schemes `digest`, `ip`, `sasl`, `x509` and `super` (Apache's `DigestAuthenticationProvider`,
-//! `IPAuthenticationProvider`, `SASLAuthenticationProvider`, `X509AuthenticationProvider`, `ProviderRegistry`, `AuthUtil`).
+//! Client authentication: the schemes `digest`, `ip`, `sasl`, `x509` and `super` (Apache's
+//! `DigestAuthenticationProvider`, `IPAuthenticationProvider`, `SASLAuthenticationProvider`,
+//! `X509AuthenticationProvider`, `ProviderRegistry`, `AuthUtil`).
 //!
-//! A connection has a set of identities: its `ip` from the start, that of its certificate from the end of the TLS handshake, more
-//! by `auth` requests and by SASL ([`digest_md5`]). Clients see the order of that set
-//! (`whoAmI`, and what an `auth` entry of a list becomes), so [`add_identity`] keeps it in the order in which Java's hash set
-//! shows it.
+//! A connection has a set of identities. It starts with its `ip`, and the TLS handshake adds the certificate's
+//! identity. `auth` requests and SASL ([`digest_md5`]) add more. Clients can observe the order of the set, in `whoAmI`
+//! and in expanded `auth` ACL entries. [`add_identity`] therefore keeps the iteration order of Java's hash set.
 
 pub mod digest_md5;
 mod names;
@@ -49,7 +49,7 @@ pub enum DigestAlgorithm {
 }
 
 impl DigestAlgorithm {
-    /// By its name in Java, of any case. None for what we do not have.
+    /// Looks up an algorithm by its Java name, ignoring case. `None` if it is not supported.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
             "SHA1" | "SHA-1" | "SHA" => Self::Sha1,
@@ -89,11 +89,11 @@ impl DigestAlgorithm {
     }
 }
 
-/// The scheme `ensemble` (Apache's `EnsembleAuthenticationProvider`): a client names the ensemble that it wants, and a server of another
-/// one closes the connection. It proves no identity.
+/// The `ensemble` scheme (Apache's `EnsembleAuthenticationProvider`). A client names the ensemble it expects, and a
+/// server of a different ensemble closes the connection. The scheme adds no identity.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum EnsembleScheme {
-    /// No `authProvider.N` asks for the scheme.
+    /// No `authProvider.N` enables the scheme.
     #[default]
     Unknown,
     /// `ensembleAuthName` is not set: every name is accepted.
@@ -115,26 +115,26 @@ impl EnsembleScheme {
     }
 }
 
-/// How clients prove who they are, and whether it matters.
+/// Authentication and access control settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// `skipACL`: nobody is refused anything.
+    /// `skipACL`: disables all ACL checks.
     pub skip_acl: bool,
     /// `DigestAuthenticationProvider.enabled`.
     pub digest_enabled: bool,
     /// `DigestAuthenticationProvider.digestAlg`.
     pub digest_algorithm: DigestAlgorithm,
-    /// `DigestAuthenticationProvider.superDigest`: the `user:hash` of whom no list binds.
+    /// `DigestAuthenticationProvider.superDigest`: the `user:hash` that bypasses all ACLs.
     pub super_digest: Option<String>,
-    /// Whether lists may name `sasl` (`authProvider.N` with the SASLAuthenticationProvider).
+    /// Whether ACLs may use `sasl` (`authProvider.N` with the SASLAuthenticationProvider).
     pub sasl: bool,
-    /// `superUser`, `superUser.N`: users of SASL whom no list binds.
+    /// `superUser`, `superUser.N`: SASL users that bypass all ACLs.
     pub sasl_super_users: BTreeSet<String>,
-    /// `letAnySaslUserDoX`: the name in a list that means every user of SASL.
+    /// `letAnySaslUserDoX`: the ACL id that matches every SASL user.
     pub any_sasl_user: Option<String>,
-    /// Whether lists may name `x509`: there is TLS for clients, or `authProvider.N` with the X509AuthenticationProvider.
+    /// Whether ACLs may use `x509`. Enabled by client TLS, or by `authProvider.N` with the X509AuthenticationProvider.
     pub x509: bool,
-    /// `X509AuthenticationProvider.superUser`: the subject of a certificate whose holder no list binds.
+    /// `X509AuthenticationProvider.superUser`: the certificate subject that bypasses all ACLs.
     pub x509_super_user: Option<String>,
     /// Whether clients may name the ensemble that they want.
     pub ensemble: EnsembleScheme,
@@ -157,11 +157,11 @@ impl Default for Options {
     }
 }
 
-/// The credentials are not worth anything: answer AUTHFAILED and close.
+/// The credentials were rejected. The caller replies AUTHFAILED and closes the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AuthFailed;
 
-/// The schemes that are always there, or may be.
+/// The built-in schemes, some of which are optional.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scheme {
     Digest,
@@ -172,7 +172,7 @@ pub(super) enum Scheme {
 }
 
 impl Scheme {
-    /// The provider of a scheme (`ProviderRegistry.getServerProvider`); none for what is unknown or switched off.
+    /// The provider of a scheme (`ProviderRegistry.getServerProvider`). `None` if it is unknown or disabled.
     pub(super) fn named(name: &str, options: &Options) -> Option<Self> {
         match name {
             "digest" if options.digest_enabled => Some(Self::Digest),
@@ -184,10 +184,10 @@ impl Scheme {
         }
     }
 
-    /// Whether an id of an access control list has the form that the scheme asks for.
+    /// Whether an ACL id is well formed for this scheme.
     pub(super) fn is_valid(self, id: &str) -> bool {
         match self {
-            // Java's `split(":")`: empty pieces at the end do not count.
+            // Java's `split(":")` drops trailing empty strings.
             Self::Digest => id.trim_end_matches(':').split(':').count() == 2,
             Self::Ip => IpRange::parse(id).is_some(),
             Self::Sasl => names::is_principal(id),
@@ -196,7 +196,7 @@ impl Scheme {
         }
     }
 
-    /// What a list allows to a client of identity `id`.
+    /// The permissions that an ACL grants to the identity `id`.
     pub(super) fn allowed(self, entry: &AclEntry, id: &str, options: &Options) -> Perms {
         match self {
             Self::Digest => entry.of_name("digest", id),
@@ -212,7 +212,7 @@ impl Scheme {
         }
     }
 
-    /// Whether to have an identity of this scheme is to have authenticated, so that `auth` entries stand for it.
+    /// Whether identities of this scheme count as authenticated, so that `auth` entries expand to them.
     pub(super) const fn is_authenticated(self) -> bool {
         matches!(self, Self::Digest | Self::Sasl | Self::X509)
     }
@@ -235,7 +235,7 @@ pub fn generate_digest(id_password: &str, algorithm: DigestAlgorithm) -> String 
 pub fn ip_identity(peer: IpAddr) -> Id<'static> {
     let text = match peer.to_canonical() {
         IpAddr::V4(v4) => v4.to_string(),
-        // As Java prints it: every group, and no run of zeros left out.
+        // Java's format: all eight groups, without zero compression.
         IpAddr::V6(v6) => {
             let groups: Vec<String> = v6.segments().iter().map(|group| format!("{group:x}")).collect();
             groups.join(":")
@@ -244,7 +244,7 @@ pub fn ip_identity(peer: IpAddr) -> Id<'static> {
     Id::new("ip", text)
 }
 
-/// What an `auth` request proves: the identities to [add](add_identity) to the connection's.
+/// Handles an `auth` request. Returns the identities to [add](add_identity) to the connection.
 ///
 /// # Errors
 /// If the scheme is unknown or switched off.
@@ -255,8 +255,8 @@ pub fn authenticate(
     options: &Options,
 ) -> Result<Vec<Id<'static>>, AuthFailed> {
     match Scheme::named(scheme, options) {
-        // Those of the last two are proved by the SASL exchange and by the handshake, not by an `auth` request. (Apache proves a
-        // certificate's once more; there is nothing to gain from it.)
+        // These identities come from the SASL exchange and the TLS handshake, not from an `auth` request. Apache
+        // verifies the certificate again here, which gains nothing.
         None | Some(Scheme::Sasl | Scheme::X509) => Err(AuthFailed),
         // The caller has closed the connection if the name is another ensemble's ([`EnsembleScheme::is_other`]).
         Some(Scheme::Ensemble) => Ok(Vec::new()),
@@ -274,7 +274,7 @@ pub fn authenticate(
     }
 }
 
-/// What a user of SASL has proved to be.
+/// The identities of an authenticated SASL user.
 pub fn sasl_identities(user: &str, options: &Options) -> Vec<Id<'static>> {
     let mut ids = vec![Id::new("sasl", user.to_owned())];
     if !user.is_empty() && options.sasl_super_users.contains(user) {
@@ -283,7 +283,7 @@ pub fn sasl_identities(user: &str, options: &Options) -> Vec<Id<'static>> {
     ids
 }
 
-/// What the holder of a certificate with this subject has proved to be.
+/// The identities of a client whose certificate has this subject.
 pub fn x509_identities(subject: &str, options: &Options) -> Vec<Id<'static>> {
     let mut ids = Vec::with_capacity(2);
     if options.x509_super_user.as_deref() == Some(subject) {
@@ -293,7 +293,7 @@ pub fn x509_identities(subject: &str, options: &Options) -> Vec<Id<'static>> {
     ids
 }
 
-/// Adds an identity to a connection's, if it is new, where Java's `ConcurrentHashMap` would show it.
+/// Adds an identity unless it is already present. Keeps the iteration order of Java's `ConcurrentHashMap`.
 pub fn add_identity(identities: &mut Vec<Id<'static>>, id: Id<'static>) {
     if !identities.contains(&id) {
         identities.push(id);
@@ -302,7 +302,7 @@ pub fn add_identity(identities: &mut Vec<Id<'static>>, id: Id<'static>) {
     }
 }
 
-/// How many buckets Java's table has for so many entries: it doubles at three quarters.
+/// The bucket count of Java's table for this many entries. The table doubles when it is three quarters full.
 fn hash_buckets(entries: usize) -> u32 {
     let mut buckets = 16;
     while entries >= buckets as usize / 4 * 3 {
@@ -311,7 +311,7 @@ fn hash_buckets(entries: usize) -> u32 {
     buckets
 }
 
-/// The generated `Id.hashCode`, spread as `ConcurrentHashMap` spreads.
+/// The generated `Id.hashCode`, followed by `ConcurrentHashMap.spread`.
 fn hash_of(id: &Id<'_>) -> u32 {
     let of_string =
         |text: &str| text.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
@@ -320,7 +320,7 @@ fn hash_of(id: &Id<'_>) -> u32 {
     (hash ^ (hash >> 16)) & 0x7fff_ffff
 }
 
-/// Scheme and user of each identity, as `whoAmI` tells them: without the hash (`AuthUtil.getClientInfos`).
+/// The scheme and user of each identity for `whoAmI`, without the hash (`AuthUtil.getClientInfos`).
 pub(super) fn client_infos<'a>(
     identities: &'a [Id<'_>],
     options: &'a Options,
@@ -340,7 +340,7 @@ mod tests {
         Options::default()
     }
 
-    /// Whether a client of identity `id` is whom the id of an access control list means.
+    /// Whether the identity `id` matches the ACL id.
     fn matches(scheme: &'static str, id: &str, acl_id: &'static str, options: &Options) -> bool {
         let acl = Acl { perms: Perms::READ, id: Id::new(scheme, acl_id) };
         let entry = AclEntry::new(AclList::from_entries([acl].iter()));
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn digest_authentication_provider_generate_digest() {
-        // By the class in Debian's zookeeper.jar, with each algorithm.
+        // Generated for each algorithm by the class in Debian's zookeeper.jar.
         let cases = [
             ("SHA1", "super:test", "super:D/InIHSb7yEEbrWz8b9l71RjZJU="),
             ("sha-1", "nocolon", "nocolon:Ra+cHr2ZoHvBjtNArFGNGlVie4g="),

@@ -1,5 +1,5 @@
-//! How long the record of a request may become, before it is processed: so that a log which is nearly full takes what it has
-//! been promised room for, and refuses the rest before anything has changed.
+//! Upper bounds for the length of a request's log record, computed before the request is processed. A nearly full log
+//! can then accept requests that fit its reserved space and reject the rest before any state changes.
 
 use super::acl::auth_entries;
 use super::{CLOSE_PATHS_BYTES_MAX, CONFIG_PATH, Pipeline, Request};
@@ -12,16 +12,16 @@ use crate::wire::request::{CreateRequest, SetAclRequest};
 use crate::wire::session_key::SessionKey;
 use crate::wire::txn::{TxnDigest, TxnHeader};
 
-/// Header, digest, and the body of a refusal: in every record, or longer than it.
+/// Header, digest and the body of an error. Every bound includes these bytes.
 const ENVELOPE: usize = TxnHeader::LEN + TxnDigest::LEN + 4;
 
-/// The lengths and numbers of any creation, and a sequence number, which has eleven digits where it is negative.
+/// The length and integer fields of a create, plus a sequence number (up to 11 characters if negative).
 const CREATE: usize = 4 + 11 + 4 + 4 + 8;
 
 impl Pipeline {
-    /// No less than the bytes of the record that [`process`](Self::process) or
-    /// [`process_forwarded`](Self::process_forwarded) will make of this request, should it make one at once; and little more. What
-    /// has an access control list is decoded for it.
+    /// A close upper bound, in bytes, for the record that [`process`](Self::process) or
+    /// [`process_forwarded`](Self::process_forwarded) would write for this request now. Requests that contain an ACL
+    /// are decoded to compute it.
     pub fn record_len_bound(&self, request: &Request<'_>) -> usize {
         let identities = request.identities;
         let mut reader = Reader::new(request.body);
@@ -32,7 +32,7 @@ impl Pipeline {
             }
             OpCode::SET_ACL => SetAclRequest::decode(&mut reader)
                 .map_or(0, |request| 8 + request.path.len() + acl_len(&request.acl, identities)),
-            // The same fields, in the same order.
+            // The transaction has the same fields as the request, in the same order.
             OpCode::DELETE | OpCode::SET_DATA => request.body.len(),
             OpCode::MULTI => decode_multi(&mut reader).map_or(0, |ops| {
                 let len = |op: &MultiOp<'_>| match op {
@@ -45,53 +45,53 @@ impl Pipeline {
             }),
             OpCode::RECONFIG => {
                 let present = self.tree.view().znode(CONFIG_PATH).and_then(|znode| znode.data()).map_or(0, <[u8]>::len);
-                // What a member is told to be is written out: its role, its hosts, its weight. That is no more than so many times
-                // the shortest member.
+                // The stored text spells out each member's role, hosts and weight. That is at most 16 times the
+                // shortest form of a member.
                 CONFIG_PATH.len() + 64 + present + 16 * request.body.len()
             }
             OpCode::CREATE_SESSION | OpCode::CHECK | OpCode::DELETE_CONTAINER => 0,
             _ => return 0,
         };
-        // What is longer is refused.
+        // Longer transactions are rejected.
         ENVELOPE + body.min(self.options.txn_bytes_max)
     }
 
-    /// No record of a request, or of a session's end, is longer than this.
+    /// The maximum record length for any request or session close.
     pub fn record_len_max(&self) -> usize {
         ENVELOPE + self.options.txn_bytes_max
     }
 
-    /// How many bytes of paths the record of a session's end may list.
+    /// The maximum bytes of paths in a `closeSession` record.
     pub(super) fn close_paths_bytes_max(&self) -> usize {
         CLOSE_PATHS_BYTES_MAX.min(self.options.txn_bytes_max)
     }
 
-    /// The same for [`create_session`](Self::create_session) and [`upgrade`](Self::upgrade), and for the leader's transactions about the key of
-    /// sessions' passwords.
+    /// The record length bound for [`create_session`](Self::create_session), [`upgrade`](Self::upgrade) and the
+    /// leader's session key transactions.
     pub const fn create_len_bound(&self) -> usize {
         ENVELOPE + SessionKey::LEN
     }
 
-    /// The same for [`close_session`](Self::close_session).
+    /// The record length bound for [`close_session`](Self::close_session).
     pub fn close_len_bound(&self, session: SessionId) -> usize {
         ENVELOPE + self.closed_paths_len(session).unwrap_or_default()
     }
 
-    /// How many bytes of paths the record of this session's end lists; none if it has no list, because that would be too long or is not
-    /// wanted.
+    /// The bytes of paths in this session's `closeSession` record. `None` if the list is disabled or would be too long.
     pub(super) fn closed_paths_len(&self, session: SessionId) -> Option<usize> {
         let max = self.options.close_session_txn.then(|| self.close_paths_bytes_max())?;
-        // It ends where there are too many: a session may have hundreds of thousands.
+        // Stop at the limit: a session may have hundreds of thousands of ephemerals.
         let add = |len: usize, path: &str| Some(len + 4 + path.len()).filter(|len| *len <= max);
         self.tree.view().ephemerals(session).try_fold(0, add)
     }
 
-    /// The same for [`continue_end`](Self::continue_end) as long as the end is a long one, and then for the last record.
+    /// The record length bound for the next step of closing a session: [`continue_end`](Self::continue_end), or the
+    /// final record.
     pub fn end_len_bound(&self, session: SessionId) -> usize {
         if self.is_long_end(session) { self.record_len_max() } else { self.close_len_bound(session) }
     }
 
-    /// The same for [`delete_container`](Self::delete_container).
+    /// The record length bound for [`delete_container`](Self::delete_container).
     pub const fn delete_container_len_bound(&self, path: &str) -> usize {
         ENVELOPE + 4 + path.len()
     }
@@ -101,7 +101,7 @@ fn create_len(create: &CreateRequest<'_>, identities: &[Id<'_>]) -> usize {
     CREATE + create.path.len() + create.data.map_or(0, <[u8]>::len) + acl_len(&create.acl, identities)
 }
 
-/// A list as it will be stored at most: an entry of scheme `auth` stands for all that the client has proved.
+/// Upper bound for the stored length of an ACL. An `auth` entry expands to all authenticated identities.
 fn acl_len(acl: &AclList<'_>, identities: &[Id<'_>]) -> usize {
     let len = |id: &Id<'_>| 12 + id.scheme.len() + id.id.len();
     if *acl == AclList::OPEN {

@@ -1,11 +1,12 @@
-//! Which containers and TTL znodes may go (Apache's `ContainerManager.getCandidates`).
+//! Finds containers and TTL znodes that are due for deletion (Apache's `ContainerManager.getCandidates`).
 
 use crate::time::WallTime;
 use crate::tree::{SharedStr, View};
 
-/// The paths to give to [`Pipeline::delete_container`](super::Pipeline::delete_container), in order: containers that once had children and
-/// have none, or that never had any for longer than `max_never_used_ms` (0: those may stay for ever); and znodes without
-/// children that have not changed for longer than their TTL.
+/// Returns the sorted paths to pass to [`Pipeline::delete_container`](super::Pipeline::delete_container):
+/// - empty containers that once had children;
+/// - containers that have waited longer than `max_never_used_ms` for their first child (0 means no limit);
+/// - childless TTL znodes that have not changed for longer than their TTL.
 pub(super) fn candidates(view: &View, now: WallTime, max_never_used_ms: i64) -> Vec<SharedStr> {
     let elapsed = |mtime: WallTime| now.0.saturating_sub(mtime.0);
     let containers = view.containers().filter(|path| {

@@ -1,10 +1,12 @@
-//! The end of a session with very many ephemerals: several transactions, so that other requests come between.
+//! Closes a session with very many ephemerals in several transactions (a "long end"), so that other requests can run in
+//! between.
 //!
-//! 1. A `createSession` of the same session with the timeout [`ENDING_MS`] marks it as closing. A new leader expires such a session at once.
-//!    Apache's servers and earlier releases do not know this mark. If the client reconnected, they would keep the session without some of its
-//!    ephemerals. So while one of them may become leader, every session ends in one transaction.
-//! 2. `multi`s delete the ephemerals, a [step](super::Options::ending_step) at a time.
-//! 3. When no more than that are left, the usual `closeSession` ends it.
+//! 1. A `createSession` for the same session with the timeout [`ENDING_MS`] marks it as closing. A new leader expires
+//!    such a session at once. Apache's servers and earlier releases do not know this mark. If the client reconnected,
+//!    they would keep the session without some of its ephemerals. So while one of them may become leader, every session
+//!    ends in one transaction.
+//! 2. `multi`s delete the ephemerals, one [step](super::Options::ending_step) at a time.
+//! 3. When at most one step remains, a normal `closeSession` ends the session.
 
 use std::borrow::Cow;
 
@@ -16,8 +18,8 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::txn::{SubTxn, Txn, TxnHeader};
 
-/// The number of the request that begins an end. A learner takes a transaction for the answer to the request with the same session and
-/// number, and clients count from 1.
+/// The cxid of the transaction that begins a long end. Learners match transactions to requests by session and cxid.
+/// Clients count from 1, so this value matches no request.
 const BEGIN_CXID: i32 = i32::MIN;
 
 impl Pipeline {
@@ -26,7 +28,8 @@ impl Pipeline {
         self.tree.view().ephemeral_count_of(session) > self.options.ending_step
     }
 
-    /// Goes on with a [long end](Self::is_long_end) by one transaction: the first begins it, the others delete ephemerals.
+    /// Advances a [long end](Self::is_long_end) by one transaction. The first marks the session, and the others delete
+    /// ephemerals.
     pub fn continue_end(&mut self, now: WallTime, session: SessionId, sink: &mut Sink<'_>) -> Done {
         if !self.sessions.is_ending(session) {
             let header = self.next_header(now, session, BEGIN_CXID, OpCode::CREATE_SESSION);
@@ -38,13 +41,13 @@ impl Pipeline {
         let deletions = self.next_ephemerals(session).into_iter();
         let subs = deletions.map(|path| SubTxn { op: OpCode::DELETE, txn: Txn::Delete { path: Cow::Owned(path) } });
         let txn = Txn::Multi(subs.collect());
-        // It is nobody's: the client must not take it for an answer.
+        // Use no session, so that the transaction is not mistaken for the reply to a client request.
         let header = self.next_header(now, SessionId::NONE, 0, OpCode::MULTI);
         self.commit(header, txn, sink);
         self.logged(header, ErrorCode::OK)
     }
 
-    /// Some ephemerals of a session, as many as one transaction deletes.
+    /// The ephemerals that the next transaction deletes.
     fn next_ephemerals(&self, session: SessionId) -> Vec<String> {
         let (mut paths, mut len) = (Vec::new(), 0);
         for path in self.tree.view().ephemerals(session).take(self.options.ending_step.max(1)) {
@@ -59,7 +62,8 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins the long end of its session. An Apache follower's client can choose the number, and not the timeout with it.
+/// Whether this transaction begins the long end of its session. A client of an Apache follower can choose the cxid, but
+/// not the timeout as well.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

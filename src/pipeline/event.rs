@@ -1,4 +1,4 @@
-//! From a change of the tree to the clients that hear of it.
+//! Determines which clients are notified of a tree change.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use crate::tree::{self, Change};
 use crate::watch::{Tables, WatchTable, Watcher};
 use crate::wire::acl::{Id, Perms};
 
-/// Calls `hear` for each watcher that waits for `change`, and takes the one-shot watches among theirs away. Whether a client is
-/// then told is for [`may_hear`] to say.
+/// Calls `hear` for each watcher that `change` triggers, and removes the triggered one-shot watches. [`may_hear`]
+/// decides whether the client is actually notified.
 pub fn fire(watches: &mut WatchTable, change: &Change, hear: impl FnMut(Watcher)) {
     let tables = match change.tables {
         tree::Tables::Data => Tables::Data,
@@ -19,18 +19,18 @@ pub fn fire(watches: &mut WatchTable, change: &Change, hear: impl FnMut(Watcher)
     watches.fire(change.event, &change.path, tables, hear);
 }
 
-/// Whether a client of these identities may hear of a change: only who may read the znode (CVE-2024-23944). Its watch is spent
-/// either way.
+/// Whether a client with these identities may be notified of a change. It needs READ permission on the znode
+/// (CVE-2024-23944). Its watch is consumed either way.
 pub fn may_hear(change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
     acl::check(&change.acl, Perms::READ, identities, options).is_ok()
 }
 
-/// As [`may_hear`], for many changes at once: what one of many identities may read is not looked up again for each.
+/// Like [`may_hear`], for many changes. Caches the ACL checks of clients that have many identities.
 #[derive(Default)]
 pub struct Hearers(BTreeMap<Watcher, Verdicts>);
 
 impl Hearers {
-    /// Whether this watcher, always of the same identities, may hear of a change.
+    /// Whether this watcher may be notified of a change. Its identities must be the same in every call.
     pub fn may_hear(
         &mut self,
         watcher: Watcher,

@@ -1,10 +1,10 @@
-//! Following: a leader's committed transactions change the head, and a client whose request became one of them is answered from
-//! it (the learner's part of Apache's `CommitProcessor` and `FinalRequestProcessor`).
+//! Applies the leader's committed transactions to the head of the tree, and builds client replies from them (the
+//! learner's part of Apache's `CommitProcessor` and `FinalRequestProcessor`).
 //!
 //! Invariants:
-//! - What [`Pipeline::follow`] makes of a record is what the leader's own pipeline made of the request: tree, sessions, changes
-//!   for watches, and with [`answer_of`] the answer, byte for byte.
-//! - A record changes everything or, if it cannot be read or is out of order, nothing.
+//! - [`Pipeline::follow`] gives the same tree, sessions and watch changes as the leader's pipeline. [`answer_of`] gives
+//!   the same reply, byte for byte.
+//! - A record is applied atomically. An undecodable or out-of-order record changes nothing.
 
 use thiserror::Error;
 
@@ -22,62 +22,62 @@ use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::session_key::{KeyChange, KeyUse};
 use crate::wire::txn::{Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// Why a record of the leader's cannot be applied. Whoever follows has to stop: its state would no longer be the leader's.
+/// Why a record from the leader cannot be applied. The learner must stop, or its state would diverge from the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FollowError {
-    /// It is no transaction that we know.
+    /// The record is not a known transaction.
     #[error("transaction {zxid} cannot be read: {error}")]
     Undecodable {
-        /// What its header says, or the last one before it if not even that can be read.
+        /// The record's zxid, or the last applied zxid if the header is unreadable too.
         zxid: Zxid,
-        /// What is wrong.
+        /// The cause.
         error: DecodeError,
     },
-    /// It is not behind what has been applied.
+    /// The record is not newer than the last applied transaction.
     #[error("transaction {zxid} is out of order: {last} is already applied")]
     OutOfOrder {
-        /// The record's.
+        /// The record's zxid.
         zxid: Zxid,
-        /// The last one applied.
+        /// The last applied zxid.
         last: Zxid,
     },
 }
 
-/// A leader's digest that is not ours: the trees differ.
+/// The local tree digest differs from the leader's, so the trees have diverged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DigestMismatch {
-    /// Behind which transaction.
+    /// The transaction after which the digests were compared.
     pub zxid: Zxid,
-    /// What the leader says.
+    /// The leader's digest.
     pub expected: u64,
-    /// What our tree has.
+    /// The local digest.
     pub actual: u64,
 }
 
 /// A transaction that has been applied.
 #[derive(Debug)]
 pub struct Followed<'r> {
-    /// Whose it is, and which.
+    /// Identifies the transaction and its session.
     pub header: TxnHeader,
-    /// What it did.
+    /// The transaction body.
     pub txn: Txn<'r>,
-    /// What came of it in our tree.
+    /// The result of applying it to the local tree.
     pub applied: Applied,
-    /// The first difference from the leader's tree since the pipeline was made, its state replaced, or a matching digest
-    /// seen, if it is this transaction behind which it shows; all are [counted](Pipeline::digest_mismatches).
+    /// Set only for the first mismatch since the pipeline was created, its state was replaced, or a digest matched. All
+    /// mismatches are [counted](Pipeline::digest_mismatches).
     pub mismatch: Option<DigestMismatch>,
-    /// Whether our digest was equal to the leader's; true also where there was none to compare.
+    /// Whether the local digest matched the leader's. Also true if no digest was compared.
     pub digest_ok: bool,
     created: Option<Created>,
     /// Whether it withdrew the key from which session passwords are derived; see [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
-    /// Of a session that ended, or whose [long end](begins_end) begins: the connection of ours that it lived on, which has to be closed
-    /// behind what it is owed.
+    /// The local connection of a session that ended or began its [long end](begins_end). The caller must close it after
+    /// sending its pending replies.
     pub closed: Option<Owner>,
 }
 
 impl Followed<'_> {
-    /// The error that the transaction is, OK for all others: what the leader says, not what our tree made of it.
+    /// The code of an error transaction, otherwise OK. This is the leader's result, not the local tree's.
     pub const fn err(&self) -> ErrorCode {
         match &self.txn {
             Txn::Error { err } => *err,
@@ -91,28 +91,28 @@ impl Followed<'_> {
     }
 }
 
-/// A request of a client of ours that waits for its transaction. It has found it when header and request agree in
-/// session and number; requests of one session come back in their order.
+/// A local client's request that waits for its transaction. The two match if session and xid are equal. The requests of
+/// one session complete in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Awaiting {
     /// The client's session.
     pub session: SessionId,
-    /// The client's number for it.
+    /// The client's request id.
     pub xid: Xid,
-    /// What this server knew against it before the leader did ([`Route::Forward`](super::Route::Forward)).
+    /// An error that this server found before it forwarded the request ([`Route::Forward`](super::Route::Forward)).
     pub refused: Option<ErrorCode>,
-    /// Of a multi: see [`create2s`](crate::wire::multi::create2s).
+    /// For a multi: see [`create2s`](crate::wire::multi::create2s).
     pub create2s: Vec<u32>,
 }
 
 impl Awaiting {
-    /// Whether this transaction is what it waits for.
+    /// Whether the transaction belongs to this request.
     pub fn is_for(&self, header: &TxnHeader) -> bool {
         self.session == header.session && self.xid.0 == header.cxid
     }
 }
 
-/// What [`answer_of`] has answered.
+/// The result of [`answer_of`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Answered {
     /// As in [`Done::err`](super::Done::err).
@@ -122,17 +122,18 @@ pub struct Answered {
 }
 
 impl Pipeline {
-    /// Applies a committed transaction of the leader's; the new leader does the same with what it had logged before its time.
-    /// `record` is what the log and the leader's proposal carry. What watchers may have to hear of is added to `changes`.
+    /// Applies a committed transaction from the leader. A new leader also uses this for records that it logged before
+    /// its term. `record` is encoded as in the log and in proposals. Changes that may trigger watches are appended to
+    /// `changes`.
     ///
-    /// A digest that differs is counted and told, and not fatal (Apache's `DataTree.compareDigest`): so Apache's leaders, whose
-    /// snapshots are fuzzy, can be followed.
+    /// A digest mismatch is counted and reported but is not fatal (Apache's `DataTree.compareDigest`). This allows
+    /// following Apache leaders, whose snapshots are fuzzy.
     ///
-    /// An error with the zxid of the last transaction is taken for one: Apache's leader gives none of its own to a request
-    /// that it cannot read.
+    /// An error transaction may repeat the last zxid: Apache's leader assigns no new zxid to a request that it cannot
+    /// decode.
     ///
     /// # Errors
-    /// If the record cannot be read, or is not behind the last one. Then nothing has changed.
+    /// If the record cannot be decoded or is not newer than the last one. The state is then unchanged.
     ///
     /// # Panics
     /// If this server leads.
@@ -187,18 +188,19 @@ impl Pipeline {
         Ok(Followed { header, txn, applied, mismatch, digest_ok, created, withdraws_key, closed })
     }
 
-    /// How many transactions showed a digest that was not the leader's (`digest_mismatches_count`).
+    /// The number of transactions after which the digest differed from the leader's (`digest_mismatches_count`).
     pub const fn digest_mismatches(&self) -> u64 {
         self.digest_mismatches
     }
 
-    /// The state that was just installed may hold what some transactions behind its zxid made, as Apache's leaders send it: digests
-    /// are not compared until [`Pipeline::end_fuzzy`], or another state is installed.
+    /// Marks the installed state as fuzzy: a snapshot from an Apache leader may include effects of transactions after
+    /// its zxid. Digests are not compared until [`Pipeline::end_fuzzy`] is called or another state is installed.
     pub const fn begin_fuzzy(&mut self) {
         self.is_fuzzy = true;
     }
 
-    /// All transactions that the installed state may have held in part are applied.
+    /// Resumes digest comparison. Call it after applying all transactions that the fuzzy state may have partly
+    /// included.
     pub const fn end_fuzzy(&mut self) {
         self.is_fuzzy = false;
     }
@@ -220,13 +222,13 @@ impl Pipeline {
     }
 }
 
-/// Appends the answer to a request of ours that became this transaction: what [`Pipeline::process`] would have answered.
+/// Appends the reply to the local request that produced this transaction. It equals the reply of [`Pipeline::process`].
 ///
-/// createSession has no answer of this kind: see [`Followed::created`].
+/// createSession has no such reply: see [`Followed::created`].
 pub fn answer_of(followed: &Followed<'_>, awaiting: &Awaiting, out: &mut Vec<u8>) -> Answered {
     let Followed { header, txn, applied, .. } = followed;
     let (xid, zxid) = (awaiting.xid, header.zxid);
-    // As in Apache, what this server knows counts only against a request that the leader has refused, too.
+    // As in Apache, the local error applies only if the leader also rejected the request.
     let err = match txn {
         Txn::Error { err } => awaiting.refused.unwrap_or(*err),
         Txn::Multi(_) if applied.subs.iter().any(|sub| sub.err == ErrorCode::SESSION_MOVED) => ErrorCode::SESSION_MOVED,

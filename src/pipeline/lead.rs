@@ -1,13 +1,13 @@
-//! An ensemble's duties: to lead, and to lay that down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
+//! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
-//! A leader's head is ahead of what is committed. What was not when its time ends is taken back: the tree to a version that it
-//! had cut, the sessions by their journal, the zxid with them. So there is nothing of a former time in the head when a new
-//! one begins.
+//! The leader's head includes uncommitted transactions. When its term ends, `stand_down` keeps them and `rewind` rolls
+//! them back. A rollback resets the tree to an earlier version, undoes session changes from their journal, and resets
+//! the zxid. No trace of these transactions then remains for the next term.
 //!
 //! Invariants:
-//! - Every write that a learner forwards ends in a transaction with the request's session and number, a refusal if need be: the
-//!   learner's client waits for it.
-//! - No zxid of an epoch is given twice, and none runs over into the next (ZOOKEEPER-1277).
+//! - Every forwarded write produces a transaction with the request's session and xid, if necessary an error
+//!   transaction. The learner's client waits for it.
+//! - No zxid is assigned twice, and the counter never overflows into the next epoch (ZOOKEEPER-1277).
 
 use super::{Done, Pipeline, Request, Sink};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
@@ -19,10 +19,10 @@ use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::txn::Txn;
 
-/// How a server of an ensemble treats its sessions.
+/// Session settings of an ensemble member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Ensemble {
-    /// Whose pipeline it is: sessions bear the id of the server that created them.
+    /// This server's id. A session id contains the id of the server that created the session.
     pub server_id: ServerId,
     /// `localSessionsEnabled`.
     pub local_sessions: bool,
@@ -30,75 +30,76 @@ pub struct Ensemble {
     pub local_sessions_upgrading: bool,
 }
 
-/// The last counter that a transaction gets: Apache's leader proposes none with the last of all.
+/// The highest zxid counter of a transaction. Apache's leader never proposes the maximum value.
 const COUNTER_LAST: u32 = Zxid::COUNTER_MAX - 1;
 
 impl Pipeline {
-    /// Makes it the pipeline of a member of an ensemble, which follows until it [leads](Self::begin_epoch).
+    /// Switches to ensemble mode. The pipeline follows until it [leads](Self::begin_epoch).
     pub fn join(&mut self, ensemble: Ensemble) {
         self.ensemble = Some(ensemble);
         self.sessions.learn();
     }
 
-    /// Writes the ensemble's configuration into `/zookeeper/config`, where clients look for it: the text of its members and its
-    /// version. To be done by every member when it starts and whenever it has [`installed`](Self::install) a state.
+    /// Writes the ensemble's members and configuration version to `/zookeeper/config` for clients. Every member must
+    /// call this at startup and after it has [`installed`](Self::install) a state.
     pub fn set_config(&mut self, now: WallTime, text: &str, version: i64, changes: &mut Vec<Change>) {
         self.tree.set_config(text.as_bytes(), Zxid(version), now, changes);
     }
 
-    /// What [`Self::join`] was given; none for a server alone.
+    /// The settings passed to [`Self::join`]. `None` for a standalone server.
     pub const fn ensemble(&self) -> Option<&Ensemble> {
         self.ensemble.as_ref()
     }
 
-    /// Whether it leads.
+    /// Whether this server is the leader.
     pub fn is_leading(&self) -> bool {
         self.sessions.duty() == Duty::Leader
     }
 
-    /// Begins to lead: the next transaction is the first of `epoch`, and all sessions get their whole timeouts anew.
+    /// Starts leading. The next transaction is the first of `epoch`, and all session timeouts restart.
     ///
     /// # Panics
-    /// If the epoch is not behind that of the last transaction, or the server is not in an ensemble.
+    /// If the epoch is not newer than that of the last transaction, or the server is not in an ensemble.
     pub fn begin_epoch(&mut self, epoch: Epoch, mono: Instant) {
         assert!(self.ensemble.is_some(), "a standalone server has no epochs");
         assert!(epoch > self.zxid.epoch(), "epoch {} is not newer than zxid {}", epoch.0, self.zxid);
         self.zxid = Zxid::new(epoch, 0);
         self.sessions.lead(mono);
         self.resume_key();
-        // Of these, some may have been created by another leader's transactions that were never committed.
+        // Some awaited sessions may depend on transactions that the previous leader never committed.
         self.forget_awaited(mono);
     }
 
-    /// Whether the epoch has no zxid left: a leader must step down, and process nothing before.
+    /// Whether the epoch has no zxid left. The leader must then step down without processing another request.
     pub fn is_epoch_full(&self) -> bool {
         self.is_leading() && self.zxid.counter() >= COUNTER_LAST.min(self.options.epoch_txns_max)
     }
 
-    /// All transactions up to this one are committed: the way back behind it is forgotten.
+    /// Marks all transactions up to `through` as committed and discards their undo information.
     pub fn committed(&mut self, through: Zxid) {
         self.sessions.committed(through);
     }
 
-    /// The sessions as they were at `zxid`, that of a version: the newest, or any that is not older than what was last
-    /// [`committed`](Self::committed). For snapshots.
+    /// The sessions as of `zxid`, for snapshots. `zxid` must belong to a tree version that is not older than the last
+    /// [`committed`](Self::committed) transaction.
     pub fn sessions_at(&self, zxid: Zxid) -> Vec<(SessionId, i32)> {
         self.sessions.at(zxid)
     }
 
-    /// Lays down the office, and keeps what it has decided: that is in the log, and the next leader decides what becomes of it.
-    /// The way back is forgotten, the sessions are a learner's, and the zxid is that of the last transaction. Harmless for who
-    /// does not lead.
+    /// Steps down but keeps uncommitted transactions: they are in the log, and the next leader commits or truncates
+    /// them. Discards the undo information, switches sessions to learner mode, and sets the zxid to that of the last
+    /// transaction. Safe to call on a server that is not the leader.
     pub fn stand_down(&mut self, mono: Instant) {
         let newest = self.tree.view().zxid();
         self.lay_down(newest, mono);
     }
 
-    /// Lays down the office and takes back every transaction behind `version`, in the tree, the sessions and the zxid. Harmless
-    /// for who does not lead, and cheap if there is nothing to take back.
+    /// Steps down and rolls back the tree, the sessions and the zxid to `version`. Safe to call on a server that is not
+    /// the leader, and cheap if there is nothing to roll back.
     ///
     /// # Panics
-    /// If the version is not one that the tree descends from, or older than what was [`committed`](Self::committed).
+    /// If the version is not an ancestor of the head, or is older than the last [`committed`](Self::committed)
+    /// transaction.
     pub fn rewind(&mut self, version: &Version, mono: Instant) {
         if self.tree.view().zxid() > version.zxid() {
             self.tree.rewind(version);
@@ -118,8 +119,8 @@ impl Pipeline {
         self.forget_awaited(mono);
     }
 
-    /// Puts another state in the place of the present one, as it comes from a leader's snapshot, or from the disk when the
-    /// log has been truncated. `last` is its last zxid. Whoever led does not any more.
+    /// Replaces the state with a snapshot from the leader, or with the state on disk after a log truncation. `last` is
+    /// the last zxid of the new state. A leader steps down.
     ///
     /// # Panics
     /// As [`Pipeline::new`].
@@ -137,16 +138,16 @@ impl Pipeline {
         self.sessions.replace(std::iter::empty(), mono);
         self.lay_down(last, mono);
         self.sessions.replace(sessions, mono);
-        // A local session of ours may be among them, if its upgrade was committed meanwhile.
+        // The new state may include a local session whose upgrade was committed in the meantime.
         self.forget_local_where_global();
     }
 
-    /// Does what a learner's client asks for. There is no answer here: the learner makes it from the transaction, which every
-    /// write becomes; nothing comes of what is no write. `sync` is not for the pipeline. The body of a createSession is the timeout
-    /// that the learner has negotiated; its session's id is the learner's choice.
+    /// Processes a request forwarded by a learner. Writes no reply: every write becomes a transaction, from which the
+    /// learner builds the reply. Other requests have no effect, and the caller handles `sync`. For createSession, the
+    /// learner chooses the session id and sends the negotiated timeout as the body.
     ///
-    /// `request.owner` is the learner's link ([`Owner::learner`]): the session lives behind it. If it is [`Owner::BARRED`], the answer is
-    /// SESSION_MOVED, and nothing else happens.
+    /// `request.owner` is the learner's link ([`Owner::learner`]), which owns the session. If it is [`Owner::BARRED`],
+    /// the only result is a SESSION_MOVED error.
     pub fn process_forwarded(
         &mut self,
         now: WallTime,
@@ -161,7 +162,7 @@ impl Pipeline {
                 self.commit_error(header, ErrorCode::SESSION_MOVED, sink)
             }
             OpCode::CREATE_SESSION => self.create_session_for(now, mono, request, sink),
-            // Apache logs the end of a session that it does not know, too: the learner waits for it.
+            // Like Apache, log the close even for an unknown session, because the learner waits for it.
             OpCode::CLOSE_SESSION => self.close(now, request.session, request.xid.0, sink),
             OpCode::MULTI => self.multi(now, request, sink),
             OpCode::CREATE
@@ -172,7 +173,7 @@ impl Pipeline {
             | OpCode::SET_DATA
             | OpCode::SET_ACL => self.single(now, request, true, sink),
             OpCode::RECONFIG => self.reconfig(now, request, true, sink),
-            // No client may ask for these; but a learner of Apache's forwards them, and its client waits.
+            // Clients may not send these, but an Apache learner forwards them and its client waits for a reply.
             OpCode::CHECK | OpCode::DELETE_CONTAINER => {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
                 self.commit_error(header, ErrorCode::UNIMPLEMENTED, sink)
@@ -189,22 +190,22 @@ impl Pipeline {
             return self.commit_error(header, ErrorCode::MARSHALLING_ERROR, sink);
         };
         if self.sessions.is_closing(request.session) {
-            // It would live on without some of its ephemerals.
+            // Otherwise the session would survive without some of its ephemerals.
             return self.commit_error(header, ErrorCode::SESSION_EXPIRED, sink);
         }
-        // `MOVED` is no link, so nobody could close the connection when the session ends.
+        // `MOVED` is not a link, so it cannot be used to close the connection when the session ends.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);
         self.logged(header, ErrorCode::OK)
     }
 
-    /// A learner asks whether a client that came to it has its session still (`Leader.revalidateSession`). If so, it lives
-    /// behind the learner's link from now on. Returns the connection or link that it lived on before, which has to be closed or
-    /// told.
+    /// Checks for a learner that a reconnecting client's session is still valid (`Leader.revalidateSession`). If so,
+    /// the learner's link becomes the owner. Returns the previous connection or link, which the caller must close or
+    /// notify.
     ///
     /// # Errors
-    /// If the session is over.
+    /// If the session has ended.
     pub fn revalidate(
         &mut self,
         mono: Instant,

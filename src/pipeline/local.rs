@@ -1,9 +1,11 @@
-//! Sessions that the ensemble does not know, or not yet: local sessions and their upgrade (Apache's `UpgradeableSessionTracker`,
-//! `QuorumZooKeeperServer.checkUpgradeSession`), sessions that a learner's clients ask the leader for, and those of a
-//! read-only server (`ReadOnlyZooKeeperServer`).
+//! Sessions that are not replicated, or not yet:
+//! - local sessions and their upgrade (Apache's `UpgradeableSessionTracker`,
+//!   `QuorumZooKeeperServer.checkUpgradeSession`);
+//! - sessions that a learner has requested from the leader;
+//! - sessions of a read-only server (`ReadOnlyZooKeeperServer`).
 //!
-//! A local session is one server's: no transaction begins or ends it, and nobody else hears of it. When it is to own an
-//! ephemeral it becomes a global one, if that is allowed: its createSession goes through the log before the request.
+//! A local session exists on one server only, and no transaction creates or closes it. To create an ephemeral it is
+//! upgraded to a global session, if upgrades are enabled. Its createSession is then logged before the request.
 
 use super::{Created, Done, Ensemble, Pipeline, Reopened, Request, Sink, prep};
 use crate::ids::SessionId;
@@ -17,66 +19,66 @@ use crate::wire::request::CreateRequest;
 use crate::wire::response::put_header_reply;
 use crate::wire::txn::Txn;
 
-/// A client of this server whose session is not in the table, because the transaction that creates it is still to come.
+/// A local client's session that is not in the session table yet, because its createSession is pending.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Awaited {
     owner: Owner,
     timeout_ms: i32,
-    /// It has been heard of since the last report to the leader.
+    /// The client was active since the last report to the leader.
     touched: bool,
-    /// It was a local session, and is one again if the ensemble never hears of it.
+    /// The session was local, and becomes local again if its upgrade is lost.
     was_local: bool,
 }
 
-/// What has to happen to a session before a request of it.
+/// Whether a session must be upgraded before a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Upgrade {
-    /// Nothing.
+    /// The request can proceed.
     NotNeeded,
-    /// It is local and is to own an ephemeral: it has to become global first.
+    /// A local session creates an ephemeral, so it must become global first.
     Needed,
-    /// It cannot become global: the request will be refused for this.
+    /// The session cannot become global. The request will fail with this error.
     Refused(ErrorCode),
 }
 
-/// Where a request of a learner's client goes.
+/// How a learner handles a client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
-    /// It is answered: the frame goes out behind the answers to the requests of the same client before it.
+    /// Answered locally. The reply is sent after the replies to the client's earlier requests.
     Answered(Done),
-    /// It goes to the leader.
+    /// Forward the request to the leader.
     Forward {
-        /// Before it goes a createSession of the same session, number 0, with this timeout for its body.
+        /// If set, first forward a createSession for the same session, with xid 0 and this timeout as its body.
         upgrade_ms: Option<i32>,
         /// For [`Awaiting::refused`](super::Awaiting::refused).
         refused: Option<ErrorCode>,
     },
 }
 
-/// What becomes of a learner's client that comes back to its session.
+/// The result of a client reconnecting to its session on a learner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LearnerReopened {
-    /// This server knows.
+    /// Decided locally.
     Here(Reopened),
-    /// The leader has to be asked, with this timeout; its answer goes to [`Pipeline::revalidated`].
+    /// Ask the leader to revalidate the session, and pass its reply to [`Pipeline::revalidated`].
     AskLeader {
         /// The timeout granted, in milliseconds.
         timeout_ms: i32,
     },
-    /// The same, but the password may be wrong: the leader has to check it, and nothing must happen to the session before it has.
+    /// Like `AskLeader`, but the leader must also check the password. The session must not change until it has.
     LetLeaderCheck {
         /// The timeout granted, in milliseconds.
         timeout_ms: i32,
     },
 }
 
-/// What becomes of a client that comes back to its session while this server is read-only.
+/// The result of a client reconnecting to its session on a read-only server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadOnlyReopened {
-    /// This server knows.
+    /// Decided locally.
     Here(Reopened),
-    /// The session is the ensemble's: the connection is closed without a word, so that the client goes on looking for a
-    /// server that has a leader (Apache's `RENEW_GLOBAL_SESSION_IN_RO_MODE`).
+    /// The session is global. Close the connection without a reply, so that the client keeps looking for a server that
+    /// has a leader (Apache's `RENEW_GLOBAL_SESSION_IN_RO_MODE`).
     Close,
 }
 
@@ -86,15 +88,16 @@ impl Pipeline {
         self.ensemble.is_some_and(|ensemble| ensemble.local_sessions)
     }
 
-    /// Creates a session that no other server hears of: there is no record, and no need to wait.
+    /// Creates a session on this server only. Nothing is logged, so the reply need not wait.
     pub fn create_local_session(&mut self, mono: Instant, asked_ms: i32, owner: Owner) -> Created {
         let (session, timeout_ms) = (self.take_session_id(), self.negotiate(asked_ms));
         self.local.add(session, timeout_ms, Some(owner), mono);
         Created { session, password: self.password_of(session), timeout_ms, zxid: self.zxid }
     }
 
-    /// On a learner: chooses a session for a client. It is created by the createSession that the learner forwards, number 0 and
-    /// the timeout for its body, when that is committed: then [`Followed::created`](super::Followed::created) has it.
+    /// On a learner: chooses the id and timeout of a new session. The learner then forwards a createSession with xid 0
+    /// and the timeout as its body. Once that commits, [`Followed::created`](super::Followed::created) returns the
+    /// session.
     pub fn ask_session(&mut self, asked_ms: i32, owner: Owner) -> (SessionId, i32) {
         let (session, timeout_ms) = (self.take_session_id(), self.negotiate(asked_ms));
         self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false, was_local: false });
@@ -111,7 +114,7 @@ impl Pipeline {
         &self.local
     }
 
-    /// Ends the local sessions whose time is up, and tells the connections that they lived on. In order.
+    /// Removes the expired local sessions and returns them in order, with their connections.
     pub fn expire_local(&mut self, now: Instant) -> Vec<(SessionId, Option<Owner>)> {
         let expired = self.local.expire(now);
         let close = |session| {
@@ -122,7 +125,7 @@ impl Pipeline {
         expired.into_iter().map(close).collect()
     }
 
-    /// Ends every local session: those of a read-only server do not outlive it.
+    /// Removes all local sessions. Sessions created in read-only mode end with that mode.
     pub fn forget_local(&mut self) {
         let all: Vec<SessionId> = self.local.iter().map(|(session, _)| session).collect();
         for session in all {
@@ -130,10 +133,10 @@ impl Pipeline {
         }
     }
 
-    /// The client on `owner` was heard at `heard`: touches its session, whatever it is.
+    /// Records that the client on `owner` was active at `heard`. Works for global, local and awaited sessions.
     ///
     /// # Errors
-    /// If the session is over, or has moved to another connection: then this one has to be closed.
+    /// If the session has ended or moved to another connection. The caller must then close this connection.
     pub fn touch(&mut self, session: SessionId, owner: Owner, heard: Instant) -> Result<(), SessionError> {
         for sessions in [&mut self.sessions, &mut self.local] {
             match sessions.touch_by(session, owner, heard) {
@@ -151,12 +154,12 @@ impl Pipeline {
         }
     }
 
-    /// On a learner: the connection here that a session of the ensemble has, or had last.
+    /// On a learner: the current or last local connection of a global session.
     pub fn owner_here(&self, session: SessionId) -> Option<Owner> {
         self.sessions.owner(session).or_else(|| Some(self.awaited.get(&session)?.owner))
     }
 
-    /// On a learner, for the answer to a ping: which sessions' clients have been heard of since the last call.
+    /// On a learner: the sessions that were active since the last call, for the reply to the leader's ping.
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
         let mut touched = self.sessions.take_touched();
         for (session, awaited) in &mut self.awaited {
@@ -167,14 +170,14 @@ impl Pipeline {
         touched
     }
 
-    /// What the session needs before this request (`checkUpgradeSession`).
+    /// Whether this request requires a session upgrade (`checkUpgradeSession`).
     pub fn upgrade_for(&self, session: SessionId, op: OpCode, body: &[u8]) -> Upgrade {
         if !matches!(op, OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || !self.is_local(session) {
             return Upgrade::NotNeeded;
         }
         let creates_ephemeral = match op {
             OpCode::MULTI => decode_multi(&mut Reader::new(body)).is_ok_and(|mut ops| {
-                // What cannot be read is for the leader to refuse.
+                // The leader rejects malformed requests.
                 let is_readable = prep::normalize_multi(&mut ops, true).is_some();
                 let is_ephemeral = |op: &MultiOp<'_>| match op {
                     MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => prep::is_ephemeral(create.flags),
@@ -193,7 +196,7 @@ impl Pipeline {
         }
     }
 
-    /// On a leader: makes a local session global, with a transaction of its own. Nobody waits for it.
+    /// On a leader: makes a local session global in a separate transaction. No client waits for it.
     ///
     /// # Panics
     /// If it is not a local session.
@@ -205,7 +208,7 @@ impl Pipeline {
         self.logged(header, ErrorCode::OK)
     }
 
-    /// Takes a session out of the local ones until its createSession is committed. Returns timeout and connection.
+    /// Moves a local session to `awaited` until its createSession commits. Returns its timeout and connection.
     fn take_local(&mut self, session: SessionId) -> (i32, Owner) {
         let timeout_ms = self.local.timeout_ms(session);
         let timeout_ms = timeout_ms.unwrap_or_else(|| panic!("cannot upgrade session {session}: not a local session"));
@@ -215,8 +218,8 @@ impl Pipeline {
         (timeout_ms, owner)
     }
 
-    /// On a learner: says where a request of one of its clients goes, and answers what need not go to the leader. `sync` goes to
-    /// the leader as everything else, but becomes no transaction.
+    /// On a learner: decides whether to forward a client request to the leader, and answers it otherwise. `sync` is
+    /// forwarded like a write but produces no transaction.
     pub fn route(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Route {
         let forward = |upgrade_ms, refused| Route::Forward { upgrade_ms, refused };
         match request.op {
@@ -250,7 +253,7 @@ impl Pipeline {
         Done { close: true, ended, ..self.unlogged(ErrorCode::OK) }
     }
 
-    /// On a learner: a client comes back to its session.
+    /// On a learner: handles a client that reconnects to its session.
     pub fn reopen_as_learner(
         &mut self,
         mono: Instant,
@@ -274,7 +277,7 @@ impl Pipeline {
         }
     }
 
-    /// On a learner: the leader has answered.
+    /// On a learner: handles the leader's reply to a session revalidation.
     pub fn revalidated(
         &mut self,
         mono: Instant,
@@ -292,7 +295,7 @@ impl Pipeline {
                 previous_owner
             }
             Err(SessionError::Unknown | SessionError::Closing | SessionError::Moved) => {
-                // The leader is ahead of what has been committed here: the session is still to come.
+                // This server lags behind the leader and has not applied the createSession yet.
                 let (touched, was_local) = (true, false);
                 let before = self.awaited.insert(session, Awaited { owner, timeout_ms, touched, was_local });
                 before.map(|awaited| awaited.owner).filter(|before| *before != owner)
@@ -301,7 +304,7 @@ impl Pipeline {
         Reopened::Ok { timeout_ms, previous_owner }
     }
 
-    /// On a read-only server: a client comes back to its session.
+    /// On a read-only server: handles a client that reconnects to its session.
     pub fn reopen_read_only(
         &mut self,
         mono: Instant,
@@ -321,9 +324,9 @@ impl Pipeline {
         }
     }
 
-    /// On a read-only server: answers a request that is not [a read](super::read::is_read) (`ReadOnlyRequestProcessor`). All are
-    /// refused but the end of a session of its own; its sessions are [local](Self::create_local_session) ones, whatever the
-    /// configuration says of these.
+    /// On a read-only server: answers a request that is not [a read](super::read::is_read)
+    /// (`ReadOnlyRequestProcessor`). Rejects everything except closing a local session. In read-only mode all new
+    /// sessions are [local](Self::create_local_session), regardless of the configuration.
     pub fn process_read_only(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Done {
         match request.op {
             OpCode::CLOSE_SESSION if self.is_local(request.session) => self.close_local(request, reply),
@@ -347,7 +350,7 @@ impl Pipeline {
         }
     }
 
-    /// The transaction that a session was waiting for has come: tells the connection of ours that it lives on.
+    /// Stops awaiting a session because its transaction has arrived. Returns its local connection.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
         // It may be local again by now, if the createSession outlived the leader that it was sent to.
         let local = self.local.owner(session);
@@ -355,7 +358,7 @@ impl Pipeline {
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)
     }
 
-    /// The leader that was asked for these is no more. What was local before is so again.
+    /// Drops all awaited sessions after a leader change. Sessions that were local become local again.
     pub(super) fn forget_awaited(&mut self, mono: Instant) {
         for (session, awaited) in std::mem::take(&mut self.awaited) {
             if awaited.was_local && self.sessions.timeout_ms(session).is_none() {
@@ -364,7 +367,7 @@ impl Pipeline {
         }
     }
 
-    /// A session that the ensemble knows is no local one.
+    /// Removes local sessions that also exist as global sessions.
     pub(super) fn forget_local_where_global(&mut self) {
         let both: Vec<SessionId> =
             self.local.iter().map(|(id, _)| id).filter(|id| self.sessions.timeout_ms(*id).is_some()).collect();

@@ -1,31 +1,33 @@
-//! The pipeline: a request becomes a transaction, the transaction changes the tree, and the answer says what came of it
-//! (Apache's `PrepRequestProcessor` and the writing half of its `FinalRequestProcessor`, without the queues between them).
+//! The request pipeline: turns a request into a transaction, applies it to the tree, and builds the reply. It
+//! corresponds to Apache's `PrepRequestProcessor` and the write half of `FinalRequestProcessor`, without the queues
+//! between them.
 //!
-//! Pure: the time comes in as an argument; records and answers go into buffers. [`Pipeline`] owns what writes change, the tree and
-//! the sessions; it prepares a request against the tree's head, applies the transaction at once, and hands the record out to
-//! be logged. Whoever calls it keeps the answers back until the record is durable.
+//! The module does no I/O: the caller passes the time, and records and replies go into buffers. [`Pipeline`] owns the
+//! tree and the sessions. It validates a request against the head (the newest state) of the tree, applies the
+//! transaction immediately, and returns the record to log. The caller must hold back the reply until the record is
+//! durable.
 //!
 //! Invariants:
-//! - A request consumes one zxid or none, and a record is logged if and only if it consumes one: so zxids are contiguous in the
-//!   log, and replaying the records gives the same tree, digest included.
-//! - What is refused has changed nothing; a refused write is logged as an error all the same, as in Apache, whose followers count
-//!   on it.
-//! - The transaction that is applied is the one that is logged.
+//! - A request consumes at most one zxid, and a record is logged if and only if it consumes one. Zxids are therefore
+//!   contiguous in the log, and replay gives the same tree and digest.
+//! - A rejected write changes nothing. It is still logged as an error, because Apache's followers rely on that.
+//! - The applied transaction is identical to the logged one.
 //!
-//! In an ensemble, one pipeline leads and the others apply what it has made; which of the two it does can change at any time.
+//! In an ensemble, the leader's pipeline creates transactions and the others apply them. The role can change at any
+//! time.
 //!
-//! | page | |
+//! | module | purpose |
 //! |---|---|
-//! | `follow` | a leader's transactions, and answers from them |
-//! | `lead` | requests of learners, epochs, and the way back |
+//! | `follow` | applying the leader's transactions and replying from them |
+//! | `lead` | forwarded requests, epochs and rollback |
 //! | `local` | local sessions and their upgrade, a learner's clients, read-only servers |
-//! | `password` | passwords of sessions, and the key from which they follow |
-//! | `bound` | how long a record may become |
-//! | `ending` | the end of a session with very many ephemerals |
-//! | [`read`] | answers of reads, and the watches that they leave |
-//! | `prep` | the checks of every write |
-//! | `reconfig` | a change of the ensemble's members |
-//! | [`acl`] [`auth`] [`path`] [`quota`] `container` | one rule of ZooKeeper each |
+//! | `password` | session passwords and the key they are derived from |
+//! | `bound` | upper bounds for record lengths |
+//! | `ending` | closing a session with very many ephemerals |
+//! | [`read`] | answering reads and setting their watches |
+//! | `prep` | validation of writes |
+//! | `reconfig` | membership changes |
+//! | [`acl`] [`auth`] [`path`] [`quota`] `container` | one ZooKeeper rule each |
 
 pub mod acl;
 pub mod auth;
@@ -75,8 +77,8 @@ use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::stat::Stat;
 use crate::wire::txn::{SubTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// How writes are judged. What the tree must know too (`digest.enabled`, extended types) is in its own options; those that stand in
-/// both have to agree.
+/// Settings for validating writes. The tree has its own options (`digest.enabled`, extended types). Settings that
+/// appear in both must agree.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
     /// Identities and access control lists.
@@ -87,14 +89,14 @@ pub struct Options {
     pub emulate_353: bool,
     /// `enforceQuota`.
     pub enforce_quota: bool,
-    /// `reconfigEnabled`. One server alone refuses a reconfiguration either way, with another error.
+    /// `reconfigEnabled`. A standalone server always rejects a reconfiguration; there this only changes the error code.
     pub reconfig_enabled: bool,
-    /// `closeSessionTxn.enabled`: whether the end of a session lists the ephemerals that go with it (ZOOKEEPER-3145).
+    /// `closeSessionTxn.enabled`: whether a `closeSession` record lists the deleted ephemerals (ZOOKEEPER-3145).
     pub close_session_txn: bool,
-    /// So many ephemerals are deleted by one transaction when a session ends. The end of one that has more takes several.
+    /// How many ephemerals one transaction deletes when a session ends. A session with more takes several transactions.
     pub ending_step: usize,
-    /// The longest access control list, in bytes (`jute.maxbuffer`): no request brings a longer one, but one that names `auth` may become
-    /// longer.
+    /// Maximum ACL length in bytes (`jute.maxbuffer`). No request contains a longer ACL, but expanding `auth` can
+    /// produce one.
     pub acl_bytes_max: usize,
     /// The longest transaction, in bytes. An ACL that names `auth` grows with the client's identities, but the log and Apache's followers
     /// have to accept the transaction.
@@ -103,10 +105,10 @@ pub struct Options {
     pub session_timeout_min_ms: i32,
     /// `maxSessionTimeout`, in milliseconds.
     pub session_timeout_max_ms: i32,
-    /// `znode.container.maxNeverUsedIntervalMs`: how long a container may wait for its first child; 0 for ever.
+    /// `znode.container.maxNeverUsedIntervalMs`: how long a container may wait for its first child; 0 for no limit.
     pub container_never_used_max_ms: i64,
-    /// Transactions after which a leader lays down its office, if the counter of its epoch does not end before: so that tests
-    /// and the simulator come to the end of an epoch.
+    /// The leader steps down after this many transactions, unless the zxid counter runs out first. Lets tests and the
+    /// simulator reach the end of an epoch.
     pub epoch_txns_max: u32,
 }
 
@@ -131,7 +133,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// How owners are read, for the tree's options.
+    /// The tree's options for interpreting `ephemeralOwner`.
     pub const fn owners(&self) -> OwnerOptions {
         OwnerOptions { extended_types: self.extended_types, emulate_353: self.emulate_353 }
     }
@@ -142,39 +144,40 @@ impl Options {
 pub struct Request<'a> {
     /// The session of its connection.
     pub session: SessionId,
-    /// The client's number for it.
+    /// The client's request id.
     pub xid: Xid,
-    /// What it asks for.
+    /// The operation.
     pub op: OpCode,
-    /// The record behind the header.
+    /// The encoded request after the header.
     pub body: &'a [u8],
-    /// What its client has proved to be, in the order of [`auth::add_identity`].
+    /// The client's identities, in the order of [`auth::add_identity`].
     pub identities: &'a [Id<'static>],
     /// Its connection.
     pub owner: Owner,
 }
 
-/// Where the outcome of one write goes. All three are appended to.
+/// Output buffers for one write. The pipeline appends to all three.
 #[derive(Debug)]
 pub struct Sink<'a> {
     /// One encoded [`TxnRecord`], if [`Done::logged`].
     pub log: &'a mut Vec<u8>,
     /// The answer: one frame, or nothing.
     pub reply: &'a mut Vec<u8>,
-    /// What watchers may have to hear of.
+    /// Changes that may trigger watches.
     pub changes: &'a mut Vec<Change>,
 }
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Done {
-    /// Its transaction; the last one before it if it consumed none.
+    /// The zxid of its transaction, or the previous zxid if it consumed none.
     pub zxid: Zxid,
-    /// What the answer's header says, or would say if there is none. A multi that fails answers OK and tells of it in its body.
+    /// The error code for the reply header, set even if there is no reply. A failed multi has OK here and reports its
+    /// errors in the body.
     pub err: ErrorCode,
     /// Whether a record has been appended to [`Sink::log`]: the answer must wait until it is durable.
     pub logged: bool,
-    /// Whether the connection has to be closed behind the answer: the session is over or lives elsewhere, or the operation is
+    /// Whether to close the connection after the reply, because the session has ended or moved, or the operation is
     /// unknown.
     pub close: bool,
     /// The connection of the session that this request ended. It may differ from the one that sent the request, and has to be closed, too.
@@ -194,21 +197,21 @@ pub struct Created {
     pub zxid: Zxid,
 }
 
-/// Whether a client that comes back has its session still.
+/// The result of a client reconnecting to its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reopened {
-    /// It has.
+    /// The session is still valid.
     Ok {
         /// The timeout granted, in milliseconds.
         timeout_ms: i32,
-        /// The connection that it lived on before, which has to be closed.
+        /// The session's previous connection, which the caller must close.
         previous_owner: Option<Owner>,
     },
-    /// The session is gone or ending, or the password is wrong: answer with no session, and close.
+    /// The session is gone or closing, or the password is wrong. Reply without a session and close the connection.
     Refused,
 }
 
-/// At this many notes that nobody [takes](Pipeline::take_exceeded), more are dropped.
+/// How many quota violations are kept until the caller [takes](Pipeline::take_exceeded) them. Further ones are dropped.
 pub const EXCEEDED_MAX: usize = 64;
 
 /// Upper limit for the rest of a transaction's record: header and digest.
@@ -218,21 +221,21 @@ pub const TXN_OVERHEAD_BYTES: usize = 4096;
 /// extra size (together 2 MiB by default), and then request them again forever.
 pub const CLOSE_PATHS_BYTES_MAX: usize = 1 << 20;
 
-/// What writes change, and the rules by which they do.
+/// Owns the tree and the sessions, and validates and applies writes to them.
 pub struct Pipeline {
     options: Options,
     tree: Tree,
     sessions: Sessions,
-    /// The last zxid given away; not below that of the tree.
+    /// The last assigned zxid. Never below the tree's zxid.
     zxid: Zxid,
     exceeded: Vec<Exceeded>,
-    /// What it is a member of; `None` for a server alone.
+    /// `None` for a standalone server.
     ensemble: Option<Ensemble>,
     /// Sessions of this server only.
     local: Sessions,
-    /// Sessions of clients of this server that are still to be created, or known, here. No more than there are clients.
+    /// Sessions of local clients whose createSession is pending on this server. Bounded by the number of clients.
     awaited: BTreeMap<SessionId, Awaited>,
-    /// The ensemble as a leader sees it, while it judges a `reconfig`; and what came of that.
+    /// The leader's view of the ensemble while it validates a `reconfig`. The result goes to `reconfigured`.
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
@@ -246,10 +249,10 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// Goes on where `tree` and `sessions` are, with the zxid behind `last`.
+    /// Resumes from `tree` and `sessions`. The next transaction gets the zxid after `last`.
     ///
     /// # Panics
-    /// If the tree reads owners otherwise than the options say, or is ahead of `last`.
+    /// If the tree's owner options differ from `options`, or the tree is ahead of `last`.
     pub fn new(options: Options, tree: Tree, sessions: Sessions, last: Zxid) -> Self {
         Self::check_parts(&options, &tree, last);
         let tick_ms = u32::try_from(sessions.tick().as_millis()).expect("a tick comes from 32 bits of milliseconds");
@@ -260,7 +263,7 @@ impl Pipeline {
             zxid: last,
             exceeded: Vec::new(),
             ensemble: None,
-            // Its own ids are never used: local sessions take theirs from the same numbers as all others.
+            // This table never assigns ids: local and global sessions share one id sequence.
             local: Sessions::new(tick_ms, SessionId::NONE),
             awaited: BTreeMap::new(),
             quorum: None,
@@ -273,7 +276,7 @@ impl Pipeline {
         }
     }
 
-    /// From now on requests that add data to the tree are refused with SYSTEMERROR, or no longer.
+    /// Sets whether requests that add data to the tree are rejected with SYSTEMERROR.
     pub fn refuse_growth(&mut self, refuses: bool) {
         self.refuses_growth = refuses;
     }
@@ -283,7 +286,7 @@ impl Pipeline {
         assert!(tree.view().zxid() <= last, "the tree at {} is ahead of {last}", tree.view().zxid());
     }
 
-    /// The last zxid given away. A leader has to begin a new epoch before the counter in it ends.
+    /// The last assigned zxid. A leader must begin a new epoch before the zxid counter runs out.
     pub const fn zxid(&self) -> Zxid {
         self.zxid
     }
@@ -298,12 +301,12 @@ impl Pipeline {
         self.tree.view()
     }
 
-    /// The tree, for what goes beyond its view.
+    /// The tree, for information that its view does not provide.
     pub const fn tree(&self) -> &Tree {
         &self.tree
     }
 
-    /// Ends a batch: a version of the newest state for the shards.
+    /// Ends a batch and returns an immutable version of the newest state for the shards.
     pub fn cut(&mut self) -> Version {
         self.tree.cut()
     }
@@ -323,17 +326,18 @@ impl Pipeline {
         std::mem::take(&mut self.exceeded)
     }
 
-    /// Does what a client asks for, unless [`read::is_read`]; `auth` and `sasl` are the connection's own.
+    /// Processes a client request for which [`read::is_read`] is false. The connection handles `auth` and `sasl`
+    /// itself.
     ///
-    /// What no client may ask for is refused as an unknown operation: `check` outside of a multi, and, otherwise than in Apache,
-    /// whose checks are missing there, `createSession` and `deleteContainer`.
+    /// Operations that clients may not send are rejected as unknown: `check` outside a multi, `createSession` and
+    /// `deleteContainer`. Apache lacks this check for the last two.
     pub fn process(&mut self, now: WallTime, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
         if self.is_local(request.session) {
             if request.op == OpCode::CLOSE_SESSION {
                 return self.close_local(request, sink.reply);
             }
         } else if !self.sessions.is_live(request.session) {
-            // Apache drops the request; its client hears of it when the connection is closed.
+            // Apache drops the request, and the client finds out when the connection is closed.
             return self.refuse(request.xid, ErrorCode::SESSION_EXPIRED, sink);
         }
         match request.op {
@@ -356,9 +360,9 @@ impl Pipeline {
         }
     }
 
-    /// Answers that there is no such operation.
+    /// Replies UNIMPLEMENTED.
     fn refuse_unknown(&self, xid: Xid, reply: &mut Vec<u8>) -> Done {
-        // Apache has not yet given such a request a zxid, and says so.
+        // Apache has not assigned a zxid at this point and replies with -1.
         put_header_reply(reply, xid, Zxid(-1), ErrorCode::UNIMPLEMENTED);
         Done { close: true, ..self.unlogged(ErrorCode::UNIMPLEMENTED) }
     }
@@ -385,7 +389,7 @@ impl Pipeline {
         Created { session, password: self.password_of(session), timeout_ms, zxid: header.zxid }
     }
 
-    /// Moves a session to `owner`, if the password is its own. Nothing of this is logged.
+    /// Moves a session to `owner` if the password is correct. Writes no log record.
     pub fn reopen_session(
         &mut self,
         mono: Instant,
@@ -405,13 +409,13 @@ impl Pipeline {
         }
     }
 
-    /// Ends a session with all of its ephemerals, because it has expired or, if `cxid` is not 0, at the request of this number. There is no
-    /// answer.
+    /// Closes a session and deletes its ephemerals. `cxid` is the xid of the close request, or 0 if the session
+    /// expired. Writes no reply.
     pub fn close_session(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
         self.close(now, session, cxid, sink)
     }
 
-    /// Removes a container or a TTL znode of [`Self::container_candidates`], if it is still empty. There is no answer.
+    /// Deletes a container or TTL znode from [`Self::container_candidates`] if it is still empty. Writes no reply.
     pub fn delete_container(&mut self, now: WallTime, path: &str, sink: &mut Sink<'_>) -> Done {
         let state = SessionState::of(Ok(()));
         let prep = Prep::new(self.tree.view(), &self.options, &[], SessionId::NONE, state);
@@ -426,12 +430,14 @@ impl Pipeline {
         }
     }
 
-    /// The containers and TTL znodes that may be removed, to be offered to [`Self::delete_container`] at a measured pace.
+    /// The containers and TTL znodes that are due for deletion. Pass them to [`Self::delete_container`] at a limited
+    /// rate.
     pub fn container_candidates(&self, now: WallTime) -> Vec<SharedStr> {
         container::candidates(self.tree.view(), now, self.options.container_never_used_max_ms)
     }
 
-    /// The operations that are one transaction each. One that cannot be read is none, unless somebody waits for it.
+    /// Processes a single-operation write. An undecodable request produces a transaction only if a learner waits for
+    /// one.
     fn single(&mut self, now: WallTime, request: &Request<'_>, is_awaited: bool, sink: &mut Sink<'_>) -> Done {
         let state = self.session_state(request);
         let mut prep = Prep::new(self.tree.view(), &self.options, request.identities, request.session, state);
@@ -500,8 +506,8 @@ impl Pipeline {
         };
         let mut subs: Vec<SubTxn<'_>> = done.into_iter().map(|(op, txn)| SubTxn { op, txn }).collect();
         if let Some(err) = failed {
-            // Apache logs what was prepared before the failure as it is, and errors from there on: who applies it sees
-            // the error, and does nothing.
+            // Apache logs the operations before the failure unchanged, and errors for the rest. A server that applies
+            // the record sees the error and changes nothing.
             let error = |err| SubTxn { op: OpCode::ERROR, txn: Txn::Error { err } };
             subs.push(error(err));
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
@@ -526,13 +532,13 @@ impl Pipeline {
             });
             self.logged(header, ErrorCode::OK)
         };
-        // The digest stands behind a failed one, too, as if it had done something.
+        // A failed multi also carries a digest.
         self.append_record(TxnRecord { header, txn, digest: self.digest() }, sink);
         done
     }
 
-    /// All writes of this session before it have been applied, so there is nothing to wait for here; how long the answer waits for
-    /// the log, or for other servers, is the replica's to know.
+    /// All earlier writes of the session are already applied, so the pipeline need not wait. The replica decides how
+    /// long the reply waits for the log or for other servers.
     fn sync(&mut self, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
         if let Err(err) = self.session_state(request).any {
             return Done { close: true, ..self.unlogged(err) };
@@ -552,14 +558,14 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // Apache does not ask whose connection this comes from: expiry has none, and it is the session's last request.
+        // Apache does not check the owner here: an expiry has no connection, and a close is the session's last request.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
-        // Without the list every server derives it, as it knows whose ephemerals they are.
+        // Without the list, each server finds the session's ephemerals in its own tree.
         let paths = self.closed_paths_len(session).map(|_| {
             let mut paths: Vec<Cow<'static, str>> =
                 self.tree.view().ephemerals(session).map(|path| Cow::Owned(path.to_owned())).collect();
-            // Apache's order is that of a hash set; ours is the same for every seed.
+            // Apache uses hash set order. Sorting makes the record independent of the hash seed.
             paths.sort_unstable();
             paths
         });
@@ -569,18 +575,18 @@ impl Pipeline {
         Done { ended, ..self.logged(header, ErrorCode::OK) }
     }
 
-    /// The next transaction's header. From here on it has to be committed.
+    /// Assigns the next zxid. The caller must then commit a transaction with this header.
     fn next_header(&mut self, time: WallTime, session: SessionId, cxid: i32, op: OpCode) -> TxnHeader {
         assert!(!self.is_epoch_full(), "the epoch is full at {}: a leader must step down before this", self.zxid);
-        // One server alone counts on over the end of an epoch, as Apache's does.
+        // As in Apache, a standalone server lets the counter overflow into the next epoch.
         self.zxid = Zxid(self.zxid.0.checked_add(1).expect("2^63 transactions are more than any server lives to see"));
         TxnHeader { session, cxid, zxid: self.zxid, time, op }
     }
 
-    /// Applies what has been checked, and logs it.
+    /// Applies and logs a validated transaction.
     fn commit(&mut self, header: TxnHeader, txn: Txn<'_>, sink: &mut Sink<'_>) -> Applied {
         let applied = self.apply(header, &txn, sink);
-        // A record without paths ends where Apache would look for them: nothing may follow it.
+        // A record without paths must not have a digest, because Apache would parse it as the path list.
         let is_bare = matches!(txn, Txn::CloseSession { paths: None });
         let digest = if is_bare { None } else { self.digest() };
         self.append_record(TxnRecord { header, txn, digest }, sink);
@@ -599,7 +605,7 @@ impl Pipeline {
         applied
     }
 
-    /// Logs a refusal without an answer. Apache gives such records no digest.
+    /// Logs an error transaction without replying. As in Apache, the record has no digest.
     fn commit_error(&mut self, header: TxnHeader, err: ErrorCode, sink: &mut Sink<'_>) -> Done {
         let header = TxnHeader { op: OpCode::ERROR, ..header };
         let txn = Txn::Error { err };
@@ -608,7 +614,7 @@ impl Pipeline {
         self.logged(header, err)
     }
 
-    /// Logs a refusal and answers it; but who has moved elsewhere is not answered (ZOOKEEPER-710).
+    /// Logs an error transaction and replies, unless the session has moved (ZOOKEEPER-710).
     fn commit_refusal(&mut self, header: TxnHeader, err: ErrorCode, xid: Xid, sink: &mut Sink<'_>) -> Done {
         let done = self.commit_error(header, err, sink);
         if err == ErrorCode::SESSION_MOVED {
@@ -627,7 +633,7 @@ impl Pipeline {
         is_enabled.then(|| TxnDigest { version: TxnDigest::VERSION, tree: self.tree.view().digest() })
     }
 
-    /// Answers that the session is over.
+    /// Replies that the session has ended.
     fn refuse(&self, xid: Xid, err: ErrorCode, sink: &mut Sink<'_>) -> Done {
         put_frame(sink.reply, |out| ReplyHeader { xid, zxid: self.tree.view().zxid(), err }.encode(out));
         Done { close: true, ..self.unlogged(err) }
@@ -644,7 +650,7 @@ impl Pipeline {
     /// `checkSession` and `checkGlobalSession`.
     fn session_state(&mut self, request: &Request<'_>) -> SessionState {
         let code = |err| match err {
-            // As Apache's leader says it: whom it does not know has expired.
+            // Like Apache's leader, report an unknown session as expired.
             SessionError::Unknown | SessionError::Closing => ErrorCode::SESSION_EXPIRED,
             SessionError::Moved => ErrorCode::SESSION_MOVED,
         };
@@ -690,7 +696,7 @@ enum NotPrepared {
 impl From<DecodeError> for NotPrepared {
     fn from(error: DecodeError) -> Self {
         match error {
-            // Apache reads such a list, takes a zxid, and stumbles when it looks at the id.
+            // Apache decodes such an ACL, assigns a zxid, and then fails on the null id.
             DecodeError::NullId => Self::Refused(ErrorCode::MARSHALLING_ERROR),
             _ => Self::Undecodable,
         }
@@ -713,14 +719,15 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
     })
 }
 
-/// A record whose first field, its path, is null, with the empty path instead. Apache reads null and stumbles over it later, or
-/// not at all; who has to know asks for it apart. None for all others.
+/// If the request's first field (the path) is null, returns a copy with an empty path. Apache decodes a null path and
+/// fails later or not at all. Checks that need the difference use `Prep::is_path_null`.
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())
 }
 
-/// Appends the results of a multi, without its end. `create2s` are the places of those that the client asked for.
+/// Appends the results of a multi, without the end marker. `create2s` holds the indices of the operations that the
+/// client sent as create2.
 fn multi_results(subs: &[SubTxn<'_>], create2s: &[u32], applied: &Applied, out: &mut Vec<u8>) {
     let mut create2s = create2s.iter().copied().peekable();
     for (place, (sub, applied)) in (0..).zip(subs.iter().zip(&applied.subs)) {

@@ -1,8 +1,8 @@
-//! Which passwords sessions have, and the key from which they follow (see `session::password`).
+//! Session passwords and the key they are derived from (see `session::password`).
 //!
-//! A standalone server activates a key with its first new session: the transaction that creates the session carries it. In an ensemble the
-//! leader does so with a transaction of its own, because followers choose ids, too, and have to know the key before. Apache's servers apply
-//! that transaction as an error without effect.
+//! A standalone server activates a key with its first new session, and the createSession transaction carries the key.
+//! In an ensemble the leader uses a separate transaction, because followers also choose session ids and need the key
+//! first. Apache's servers apply that transaction as an error without effect.
 
 use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
@@ -14,41 +14,42 @@ use crate::wire::session_key::{
     GENERATIONS, KEY_IN_USE, KEY_WITHDRAWN, KeyChange, KeyStage, KeyUse, Secret, SessionKey,
 };
 
-/// How this server uses the key, whatever the replicated state says.
+/// Local key settings, independent of the replicated state.
 #[derive(Default)]
 pub(super) struct KeyOptions {
-    /// For the next key, if none is known; none if this server uses no key.
+    /// The secret for the next key, if no key exists yet. `None` if this server does not use keys.
     secret: Option<Secret>,
-    /// It follows a leader that cannot use a key.
+    /// This server follows a leader that cannot use a key.
     is_suspended: bool,
-    /// This leader has followed one before. Clients have received Apache's passwords for sessions of the present generation, and no transaction
-    /// says so.
+    /// This leader previously followed a leader that could not use a key. Clients received Apache's passwords for
+    /// sessions of the current generation, and no transaction records that.
     has_to_withdraw: bool,
 }
 
 impl Pipeline {
-    /// Lets sessions have passwords that no client can derive. `secret` are random bytes for the key, if there is none yet.
+    /// Enables session passwords that clients cannot derive. `secret` must be random, and is used if no key exists yet.
     pub fn use_session_keys(&mut self, secret: Secret) {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: whether its leader can use a key. Otherwise there may be Apache servers, which clients have to come back to.
+    /// On a learner: records whether the leader can use a key. If not, the ensemble may include Apache servers, and
+    /// clients must be able to reconnect to them.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
 
-    /// A new leader can use a key, whatever the last one could.
+    /// A new leader can use a key even if the previous leader could not.
     pub(super) const fn resume_key(&mut self) {
         self.keys.has_to_withdraw |= self.keys.is_suspended;
         self.keys.is_suspended = false;
     }
 
-    /// Whether the key has to be withdrawn, whatever others can use.
+    /// Whether the key must be withdrawn even if all members support it.
     pub const fn has_to_withdraw_key(&self) -> bool {
         self.keys.has_to_withdraw
     }
 
-    /// What this server says of the key to others.
+    /// The key status that this server reports to its peers.
     pub fn key_use(&self) -> KeyUse {
         match (self.keys.secret, self.tree.view().session_key()) {
             (None, _) => KeyUse::Unable,
@@ -57,7 +58,7 @@ impl Pipeline {
         }
     }
 
-    /// The key as it counts on this server.
+    /// The effective key on this server.
     fn session_key(&self) -> Option<SessionKey> {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         self.tree.view().session_key().map(|key| if is_used { key } else { key.withdrawn() })
@@ -73,14 +74,15 @@ impl Pipeline {
         Passwords(self.session_key()).accept(session, given)
     }
 
-    /// On a learner: whether the session's password may follow from a key, or from its withdrawal, that has not arrived here yet.
+    /// On a learner: whether the session's password may depend on a key activation or withdrawal that has not arrived
+    /// yet.
     pub(super) fn may_leader_know_better(&self, session: SessionId) -> bool {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         is_used && generation_of(session).is_some() && !self.is_local(session)
     }
 
-    /// On a learner: whether the leader has to check a password that is right here, because this server may not know the key yet that
-    /// protects the session.
+    /// On a learner: whether the leader must check a password that passed the local check. This server may not yet know
+    /// the key that protects the session.
     pub(super) fn has_to_ask_for(&self, session: SessionId) -> bool {
         let key = self.tree.view().session_key();
         let is_known =
@@ -128,8 +130,8 @@ impl Pipeline {
         }
     }
 
-    /// On a leader: withdraws the key. Connections whose clients received passwords derived from it have to be closed behind this
-    /// transaction, on each member its own ([`Self::owners_by_key`]).
+    /// On a leader: withdraws the key. After this transaction, each member must close its connections whose passwords
+    /// were derived from the key ([`Self::owners_by_key`]).
     pub fn withdraw_key(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         self.keys.has_to_withdraw = false;
         let key = self.tree.view().session_key().map(SessionKey::withdrawn);
@@ -137,7 +139,7 @@ impl Pipeline {
     }
 
     fn commit_key(&mut self, now: WallTime, err: ErrorCode, key: Option<SessionKey>, sink: &mut Sink<'_>) -> Done {
-        // No client numbers a request so.
+        // No client uses this xid.
         let header = self.next_header(now, SessionId::NONE, i32::MIN, OpCode::ERROR);
         let start = sink.log.len();
         if let Some(key) = key {

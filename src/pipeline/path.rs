@@ -1,34 +1,34 @@
-//! Which strings are paths (Apache's `PathUtils.validatePath`), and the ways in which operations look at one before that.
+//! Path validation (Apache's `PathUtils.validatePath`) and the parent lookups that precede it.
 
-/// The znodes that are ZooKeeper's own and cannot be deleted (`DataTree.isSpecialPath`).
+/// System znodes, which cannot be deleted (`DataTree.isSpecialPath`).
 const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
 
-/// Whether `path` is well formed: begins with a slash, does not end with one, no empty, `.` or `..` name, and no character that
-/// could not be shown.
+/// Whether `path` is well formed: it has a leading slash, no trailing slash, no empty, `.` or `..` component, and no
+/// unprintable character.
 pub fn is_valid(path: &str) -> bool {
     let bytes = path.as_bytes();
     if bytes == b"/" {
         return true;
     }
-    // Every write comes here, and nearly all paths are plain ASCII: the first look takes many bytes at once.
+    // Fast path: every write runs this and nearly all paths are ASCII, so check many bytes at once.
     let is_plain = bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     bytes.first() == Some(&b'/')
         && (is_plain || path.chars().all(is_allowed))
         && bytes.iter().enumerate().all(|(at, byte)| *byte != b'/' || begins_name(&bytes[at + 1..]))
 }
 
-/// Whether what stands behind a slash begins with a name that a znode can have: not empty, `.` or `..`.
+/// Whether the bytes after a slash start with a valid name: not empty, `.` or `..`.
 const fn begins_name(rest: &[u8]) -> bool {
     !matches!(rest, [] | [b'/', ..] | [b'.'] | [b'.', b'/', ..] | [b'.', b'.'] | [b'.', b'.', b'/', ..])
 }
 
-/// The characters that Java's check lets through. It goes by UTF-16 units, so nothing beyond the basic plane passes: surrogates
-/// are in the range it refuses.
+/// The characters that Apache accepts. It checks UTF-16 units and rejects surrogates, which excludes everything outside
+/// the Basic Multilingual Plane.
 const fn is_allowed(c: char) -> bool {
     matches!(c, '\u{20}'..='\u{7e}' | '\u{a0}'..='\u{d7ff}' | '\u{f900}'..='\u{ffef}')
 }
 
-/// The parent of what is to be created, before the whole path is checked (`validatePathForCreate`). None: bad arguments.
+/// The parent path for a create, before full validation (`validatePathForCreate`). `None` means BAD_ARGUMENTS.
 pub(super) fn parent_for_create(path: &str) -> Option<&str> {
     match path.rfind('/') {
         Some(_) if path.contains('\0') => None,
@@ -38,7 +38,7 @@ pub(super) fn parent_for_create(path: &str) -> Option<&str> {
     }
 }
 
-/// The parent of what is to be deleted (`getParentPathAndValidate`). None: bad arguments, as for ZooKeeper's own znodes.
+/// The parent path for a delete (`getParentPathAndValidate`). `None` means BAD_ARGUMENTS, also for system znodes.
 pub(super) fn parent_for_delete(path: &str) -> Option<&str> {
     if SPECIAL.contains(&path) { None } else { parent_for_create(path) }
 }

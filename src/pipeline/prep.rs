@@ -1,9 +1,10 @@
-//! From a request to the transaction that does it, or the reason against it (Apache's `PrepRequestProcessor.pRequest2Txn`).
+//! Validates a request and turns it into a transaction or an error (Apache's `PrepRequestProcessor.pRequest2Txn`).
 //!
-//! Nothing is changed here: a [`Prep`] reads the head of the tree and decides. The order of the checks is Apache's, because it
-//! decides which of several errors a client sees. Within a multi, an operation has to see those before it, which are not in the
-//! tree yet: they stand in a small overlay of pending znodes, thrown away when all are prepared. So a multi that fails at its
-//! last operation has touched nothing.
+//! A [`Prep`] only reads the head of the tree. The checks run in Apache's order, which determines the error that a
+//! client sees.
+//!
+//! An operation in a multi must see the effects of earlier operations, which are not in the tree yet. A small temporary
+//! overlay of pending znodes holds them. A multi that fails at its last operation has therefore changed nothing.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest};
 use crate::wire::txn::{CreateKind, CreateTxn, Txn};
 
-/// Apache's `CreateMode`, by the flags of a request.
+/// Apache's `CreateMode`, decoded from the request flags.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct CreateMode {
     kind: ModeKind,
@@ -55,12 +56,12 @@ impl CreateMode {
     }
 }
 
-/// Whether a request of these flags creates an ephemeral; flags that are none create nothing.
+/// Whether these flags create an ephemeral. False for invalid flags.
 pub(super) fn is_ephemeral(flags: i32) -> bool {
     CreateMode::from_flags(flags).is_some_and(|mode| mode.kind == ModeKind::Ephemeral)
 }
 
-/// What there is against a session.
+/// The results of the session checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SessionState {
     /// For any write (`checkSession`).
@@ -78,13 +79,13 @@ impl SessionState {
 
 /// A multi that fails.
 pub(super) struct FailedMulti<'a> {
-    /// The operations before the one that failed, which Apache logs though they are not done.
+    /// The operations before the failed one. Apache logs them although they are not applied.
     pub(super) before: Vec<(OpCode, Txn<'a>)>,
-    /// Why.
+    /// The error of the failed operation.
     pub(super) err: ErrorCode,
 }
 
-/// What the operations of a multi need to know of a znode that one before them has touched.
+/// The state of a znode that an earlier operation of the multi changed.
 #[derive(Clone, Debug)]
 struct Pending {
     version: i32,
@@ -95,7 +96,7 @@ struct Pending {
     acl: Arc<AclEntry>,
 }
 
-/// The same, of any znode.
+/// The state of a znode, borrowed from the overlay or the tree.
 struct Seen<'a> {
     version: i32,
     cversion: i32,
@@ -124,16 +125,16 @@ pub(super) struct Prep<'p> {
     options: &'p Options,
     identities: &'p [Id<'static>],
     session: SessionId,
-    /// What `checkSession` says, asked once and told where Apache asks.
+    /// The result of `checkSession`. Computed once and reported at the points where Apache checks it.
     session_state: SessionState,
     verdicts: Verdicts,
-    /// For the lists that are still to come.
+    /// The byte budget for the remaining ACLs of the request.
     acl_bytes_left: usize,
-    /// Znodes as the operations before left them; `None` for those that they deleted. Only in a multi.
+    /// The overlay of a multi: znodes changed by earlier operations, `None` if deleted.
     pending: Option<BTreeMap<String, Option<Pending>>>,
-    /// The path of the request is null, which it shows as empty.
+    /// The request's path was null and has been replaced with the empty path.
     pub(super) is_path_null: bool,
-    /// What would add data is refused, because memory is short.
+    /// Memory is low, so operations that add data are rejected.
     pub(super) refuses_growth: bool,
     /// Quotas that are exceeded.
     pub(super) exceeded: Vec<Exceeded>,
@@ -162,7 +163,7 @@ impl<'p> Prep<'p> {
         }
     }
 
-    /// The operations of a multi, in their order, up to and with the first that fails.
+    /// Prepares the operations of a multi in order and stops at the first failure.
     pub(super) fn multi<'a>(&mut self, ops: &[MultiOp<'a>]) -> Result<Vec<(OpCode, Txn<'a>)>, FailedMulti<'a>> {
         self.pending = Some(BTreeMap::new());
         let mut txns = Vec::with_capacity(ops.len());
@@ -196,7 +197,8 @@ impl<'p> Prep<'p> {
                 return Err(ErrorCode::BAD_ARGUMENTS);
             }
         } else if request.ttl_ms >= 0 || op == OpCode::CREATE_TTL {
-            // A createTTL of a mode without one passes Apache's check if its TTL is negative, and then ends the server.
+            // In Apache, a createTTL with a non-TTL mode and a negative TTL passes validation and then crashes the
+            // server.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if mode.kind == ModeKind::Ephemeral {
@@ -225,7 +227,7 @@ impl<'p> Prep<'p> {
         }
         let parent_cversion = parent.cversion.wrapping_add(1);
         let parent_pending = self.pending.is_some().then(|| Pending {
-            // The tree never lets it go down, not even where it wraps.
+            // The tree never decreases cversion, even on overflow.
             cversion: parent.cversion.max(parent_cversion),
             children: parent.children + 1,
             ..parent.to_pending()
@@ -285,7 +287,7 @@ impl<'p> Prep<'p> {
 
     /// The internal `deleteContainer`.
     ///
-    /// Unlike Apache's, it does not delete what has become a plain znode since it was chosen.
+    /// Unlike Apache, this does not delete a candidate that has since been replaced by a regular znode.
     pub(super) fn delete_container<'a>(&self, path: &'a str) -> Result<Txn<'a>, ErrorCode> {
         let parent_path = path::parent_for_delete(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         let znode = self.look(path).ok_or(ErrorCode::NO_NODE)?;
@@ -325,7 +327,7 @@ impl<'p> Prep<'p> {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         let acl = self.fixup_acl(&request.acl)?;
-        // It is no part of a multi, so the tree itself is asked.
+        // setACL cannot be part of a multi, so there is no overlay to consult.
         let znode = self.view.znode(&request.path).ok_or(ErrorCode::NO_NODE)?;
         let present = self.view.acl(znode.acl_id());
         self.may(present, Perms::ADMIN)?;
@@ -356,13 +358,13 @@ impl<'p> Prep<'p> {
         self.session_state.any
     }
 
-    /// Whether it may change the ensemble's configuration, which is what the list of its znode says.
+    /// Checks that the client has write permission on the configuration znode.
     pub(super) fn may_change_config(&self) -> Result<(), ErrorCode> {
         let znode = self.view.znode(CONFIG_PATH).ok_or(ErrorCode::NO_NODE)?;
         self.may(self.view.acl(znode.acl_id()), Perms::WRITE)
     }
 
-    /// Where Apache stumbles over null; elsewhere it only finds no valid path.
+    /// Used where Apache throws on a null path. Elsewhere Apache treats null as an invalid path.
     const fn path_is_there(&self) -> Result<(), ErrorCode> {
         if self.is_path_null { Err(ErrorCode::MARSHALLING_ERROR) } else { Ok(()) }
     }
@@ -371,7 +373,7 @@ impl<'p> Prep<'p> {
         self.verdicts.check(entry, wanted, self.identities, &self.options.auth)
     }
 
-    /// The list that is to be stored for this one. All lists of a request together are no longer than a transaction may be.
+    /// Returns the ACL to store. The ACLs of a request must together fit in one transaction.
     fn fixup_acl<'a>(&mut self, list: &AclList<'a>) -> Result<AclList<'a>, ErrorCode> {
         let bytes_max = self.options.acl_bytes_max.min(self.acl_bytes_left);
         let acl = acl::fixup(list, self.identities, &self.options.auth, bytes_max, |text| self.view.hash(text))?;
@@ -379,7 +381,7 @@ impl<'p> Prep<'p> {
         Ok(acl)
     }
 
-    /// Whether there is room for a znode more, or for data that becomes longer.
+    /// Checks that memory and quotas allow an additional znode or longer data.
     fn within_quota(&mut self, path: &str, count: i64, len: usize, len_before: usize) -> Result<(), ErrorCode> {
         if self.refuses_growth && (count > 0 || len > len_before) {
             return Err(ErrorCode::SYSTEM_ERROR);
@@ -391,7 +393,7 @@ impl<'p> Prep<'p> {
         quota::check(self.view, path, count, bytes, |exceeded| self.exceeded.push(exceeded))
     }
 
-    /// A znode as the operations before have left it.
+    /// Looks up a znode, including the effects of earlier operations in the multi.
     fn look(&self, path: &str) -> Option<Seen<'_>> {
         if let Some(pending) = &self.pending
             && let Some(znode) = pending.get(path)
@@ -427,8 +429,8 @@ pub(super) fn sequential(path: &str, number: i32) -> String {
     format!("{path}{number:010}")
 }
 
-/// The version behind a change, if `expected` is the present one or -1 (`checkAndIncVersion`). Where it wraps it skips -1, which
-/// could not be expected (ZOOKEEPER-4743).
+/// The version after a change, if `expected` is the current version or -1 (`checkAndIncVersion`). On wraparound it
+/// skips -1, which means "any version" (ZOOKEEPER-4743).
 fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected != -1 && expected != present {
         return Err(ErrorCode::BAD_VERSION);
@@ -439,18 +441,19 @@ fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
     })
 }
 
-/// The operations of a multi as Apache's `MultiOperationRecord` and `Op` read them: the flags decide as much as the header.
-/// None if Apache cannot read them, which is a marshalling error of the whole.
+/// Interprets the operations of a multi as Apache's `MultiOperationRecord` and `Op` do: both flags and header determine
+/// the type. Returns `None` if Apache cannot decode them, which is a marshalling error for the whole request.
 ///
-/// In an ensemble create2 becomes create: as followers, Apache's servers before ZOOKEEPER-4026 (3.8.0 is one) would drop a transaction
-/// with create2 in it. The server that answers the client remembers what it asked for ([`create2s`](crate::wire::multi::create2s)).
+/// In an ensemble, create2 becomes create. Apache followers without ZOOKEEPER-4026 (such as 3.8.0) would drop a
+/// transaction that contains create2. The server that replies remembers the original operations
+/// ([`create2s`](crate::wire::multi::create2s)).
 pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Option<()> {
     for op in ops {
         match op {
             MultiOp::Create(op, request) => {
                 let mode = CreateMode::from_flags(request.flags).map(|mode| mode.kind);
                 if *op == OpCode::CREATE_TTL {
-                    // With flags that are none, it is a create that will be refused for them.
+                    // With invalid flags it becomes a create, which then rejects the flags.
                     match mode {
                         Some(ModeKind::Ttl) => {}
                         Some(ModeKind::Container) => (*op, request.ttl_ms) = (OpCode::CREATE_CONTAINER, -1),

@@ -1,27 +1,27 @@
-//! Whether a write stays within the quota above it (Apache's `ZooKeeperServer.checkQuota`).
+//! Quota checks for writes (Apache's `ZooKeeperServer.checkQuota`).
 
 use crate::tree::View;
 use crate::tree::quota::{StatsTrack, limits_path, stats_path};
 use crate::wire::error_code::ErrorCode;
 
-/// A quota that a write goes beyond.
+/// A quota that a write exceeds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exceeded {
     /// The znode that has the quota.
     pub subject: String,
-    /// Whether it is of bytes, otherwise of znodes.
+    /// True for a byte quota, false for a znode count quota.
     pub is_bytes: bool,
-    /// Whether the write is refused for it; a soft one is only to be noted.
+    /// A hard quota rejects the write. A soft quota is only reported.
     pub is_hard: bool,
-    /// What the write would lead to.
+    /// The usage after the write.
     pub usage: i64,
-    /// What is allowed.
+    /// The configured limit.
     pub limit: i64,
 }
 
-/// Checks that `count` znodes and `bytes` of data more at `path` are within the quota; what exceeds it goes to `note`.
+/// Checks that `count` more znodes and `bytes` more data at `path` fit the quota. Reports violations to `note`.
 ///
-/// The quota counts what the tree holds: operations before this one in the same multi do not, as in Apache.
+/// As in Apache, usage comes from the tree and excludes earlier operations of the same multi.
 ///
 /// # Errors
 /// QUOTA_EXCEEDED, for a hard quota.
@@ -33,7 +33,7 @@ pub(super) fn check(
     mut note: impl FnMut(Exceeded),
 ) -> Result<(), ErrorCode> {
     let Some(subject) = view.quota_for(path) else { return Ok(()) };
-    // Clients may delete either znode of a quota, or write nonsense there: then there is no limit.
+    // Clients can delete either quota znode or write invalid data to it. Then no limit applies.
     let Some(limits) = view.znode(&limits_path(subject)) else { return Ok(()) };
     let limits = StatsTrack::parse(limits.data().unwrap_or_default());
     let limit = |soft: Option<i64>, hard: Option<i64>| {

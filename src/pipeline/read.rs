@@ -1,9 +1,9 @@
 //! Reads and watches, answered from one version of the tree (the reading half of Apache's `FinalRequestProcessor`, and
 //! `DataTree.setWatches`).
 //!
-//! [`answer`] appends one whole reply frame and leaves the watches that the request asks for. Reading and leaving the watch see the
-//! same version, and the caller fires a newer version's changes only after it: so no change falls between the two. For
-//! getData, exists and getChildren nothing is allocated but what `out` grows by.
+//! [`answer`] appends one complete reply frame and sets the requested watches. The read and the watch use the same
+//! version, and the caller fires a newer version's changes only afterwards. No change can be missed in between.
+//! getData, exists and getChildren allocate only to grow `out`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use crate::wire::watch_event::{EventType, put_event_frame};
 /// The zxid of an event that answers setWatches: no transaction caused it (Apache's `WatchedEvent.NO_ZXID`).
 const NO_ZXID: Zxid = Zxid(-1);
 
-/// Who asks.
+/// The client that sent a read.
 #[derive(Clone, Copy, Debug)]
 pub struct Asker<'a> {
     /// Its connection's slot in the watch table.
     pub watcher: Watcher,
     /// Its session.
     pub session: SessionId,
-    /// What it has proved to be, in the order of [`auth::add_identity`].
+    /// Its identities, in the order of [`auth::add_identity`].
     pub identities: &'a [Id<'static>],
 }
 
-/// Whether [`answer`] answers this operation. All others are for [`Pipeline::process`](super::Pipeline::process), `auth` and `sasl`
-/// excepted, which are the connection's own.
+/// Whether [`answer`] handles this operation. The connection handles `auth` and `sasl`, and
+/// [`Pipeline::process`](super::Pipeline::process) handles the rest.
 pub const fn is_read(op: OpCode) -> bool {
     matches!(
         op,
@@ -59,8 +59,8 @@ pub const fn is_read(op: OpCode) -> bool {
     )
 }
 
-/// Whether an answer of a few bytes may take as long as thousands of others: the work grows with the tree, or with all that the
-/// request names, and not with what is said. Who answers requests one behind the other has to look at the clock after such a one.
+/// Whether the operation can take as long as thousands of other reads, even if its reply is short. Its cost grows with
+/// the tree or the request. A caller that answers requests in a loop must check the clock after such an operation.
 pub const fn is_long(op: OpCode) -> bool {
     matches!(
         op,
@@ -72,7 +72,7 @@ pub const fn is_long(op: OpCode) -> bool {
     )
 }
 
-/// Answers a request of which [`is_read`] is true, and returns the error that the answer carries.
+/// Answers a request for which [`is_read`] is true, and returns the reply's error code.
 ///
 /// # Panics
 /// If it is not a read.
@@ -89,7 +89,7 @@ pub fn answer(
 ) -> ErrorCode {
     let mut answer = Answer { view, options, watches, asker, verdicts: Verdicts::default() };
     if matches!(op, OpCode::SET_WATCHES | OpCode::SET_WATCHES2) {
-        // Its events go out before its answer.
+        // The events are sent before the reply.
         let err = answer.set_watches(op, &mut Reader::new(body), out).err().map_or(ErrorCode::OK, Refused::code);
         put_frame(out, |out| ReplyHeader { xid, zxid: view.zxid(), err }.encode(out));
         return err;
@@ -103,7 +103,7 @@ pub fn answer(
             if !matches!(refused, Refused::Midway) {
                 out.truncate(body_start);
                 if out.capacity() - out.len() > MULTI_READ_BYTES_MAX / 2 {
-                    // Nobody would count what an answer that was too long has left allocated.
+                    // Free the capacity left by an oversized reply, because memory accounting does not see it.
                     out.shrink_to_fit();
                 }
             }
@@ -117,14 +117,14 @@ pub fn answer(
     err
 }
 
-/// A `multiRead` whose answer grows beyond this is refused: a frame of one megabyte can ask for a large znode sixty thousand times.
+/// A `multiRead` is rejected if its reply exceeds this size. A 1 MB request can read a large znode 60,000 times.
 pub const MULTI_READ_BYTES_MAX: usize = 64 << 20;
 
-/// Why there is no answer.
+/// Why a read failed.
 enum Refused {
     Code(ErrorCode),
     Undecodable,
-    /// Undecodable, found out when a part of the answer was there already, which Apache sends all the same.
+    /// A decoding error after part of the reply was written. Apache sends the partial reply.
     Midway,
 }
 
@@ -173,7 +173,7 @@ impl<'a> Answer<'a> {
                 if let Some(znode) = znode {
                     self.may(znode, Perms::READ)?;
                 }
-                // Left even where there is no znode: then it waits for one.
+                // Set the watch even if the znode does not exist: it fires on creation.
                 self.leave(&request, WatchKind::Data)?;
                 znode.ok_or(ErrorCode::NO_NODE)?.stat().encode(out);
             }
@@ -201,7 +201,7 @@ impl<'a> Answer<'a> {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
                 let znode = self.find(&path).ok_or(ErrorCode::NO_NODE)?;
                 self.may(znode, Perms::READ)?;
-                // Below the empty path Apache finds the root, too.
+                // For the empty path, Apache also counts the root.
                 out.put_len(self.view.all_children_number(znode.path()) + usize::from(path.is_empty()));
             }
             OpCode::GET_EPHEMERALS => {
@@ -263,7 +263,7 @@ impl<'a> Answer<'a> {
         Ok(znode)
     }
 
-    /// Each read with its own result or error. Watches are not left: Apache drops the wish.
+    /// Each read gets its own result or error. As in Apache, watch flags are ignored.
     fn multi_read(&mut self, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let whole = out.len();
         let ops = match decode_multi(body) {
@@ -299,10 +299,10 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
-    /// Leaves the watches of a client that comes back; those whose event it has missed fire at once, and are not left.
+    /// Restores the watches of a reconnecting client. A watch whose event the client missed fires immediately instead.
     ///
-    /// Where a path is refused ([`Answer::watch`]) the client gets the event, too: it looks again, and that request is refused. Persistent
-    /// watches do not end with an event: for them the answer carries the error.
+    /// A rejected one-shot watch ([`Answer::watch`]) also fires. The client then reads again, and that request fails.
+    /// An event does not end a persistent watch, so for those the reply carries the error.
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let request = SetWatchesRequest::decode(op, body)?;
         let seen = request.relative_zxid;
@@ -328,12 +328,12 @@ impl<'a> Answer<'a> {
         }
         let persistent = request.persistent.iter().map(|path| (path, WatchKind::Persistent));
         let recursive = request.persistent_recursive.iter().map(|path| (path, WatchKind::PersistentRecursive));
-        // All others are left before the error is returned.
+        // Set all other watches before returning the error.
         let left = persistent.chain(recursive).map(|(path, kind)| self.watch(path, kind));
         Ok(left.fold(Ok(()), Result::and)?)
     }
 
-    /// Reads find the root under the empty path, too, as Apache keeps it.
+    /// As in Apache, reads treat the empty path as the root.
     fn find(&self, path: &str) -> Option<&'a Znode> {
         self.view.znode(if path.is_empty() { "/" } else { path })
     }
@@ -350,19 +350,20 @@ impl<'a> Answer<'a> {
         if request.watch { self.watch(&request.path, kind) } else { Ok(()) }
     }
 
-    /// Leaves a watch. A request whose watch is refused, because too many watches are on long paths, fails as a whole: clients count on
-    /// a watch only if the answer has no such error.
+    /// Sets a watch. If it is rejected because too many watches have long paths, the whole request fails. The error
+    /// tells the client not to rely on the watch.
     fn watch(&mut self, path: &str, kind: WatchKind) -> Result<(), ErrorCode> {
         if self.watches.add(path, kind, self.asker.watcher) { Ok(()) } else { Err(ErrorCode::BAD_ARGUMENTS) }
     }
 }
 
-/// Watches on null can be left and asked for in Apache. Nothing ever happens there, so any path will do that no znode can have.
+/// Apache allows setting and checking watches on a null path. They never fire, so null maps to a path that no znode can
+/// have.
 fn decode_path_kind<'b>(body: &mut Reader<'b>) -> Result<PathKindRequest<'b>, DecodeError> {
     Ok(PathKindRequest { path: body.ustring_opt()?.unwrap_or(Cow::Borrowed("\0")), kind: body.i32()? })
 }
 
-/// Appends a vector of strings whose number is not known before.
+/// Appends a vector of strings whose count is not known in advance.
 fn put_counted<'s>(out: &mut Vec<u8>, strings: impl Iterator<Item = &'s str>) {
     let at = out.len();
     out.put_i32(0);

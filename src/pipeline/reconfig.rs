@@ -1,9 +1,9 @@
-//! `reconfig`: from a request to the transaction that changes the members of the ensemble.
+//! Turns a `reconfig` request into the transaction that changes the ensemble's membership.
 //!
-//! A transaction like another, of `/zookeeper/config`, except that its zxid becomes the version of the configuration that it
-//! holds. Who is a member, and who of the members could decide at this moment, the replica says right before
-//! ([`Pipeline::set_quorum`]), and takes the outcome right behind ([`Pipeline::take_reconfigured`]). The order of the checks is
-//! that of `PrepRequestProcessor`, because it decides which of several errors a client sees.
+//! It is a normal write to `/zookeeper/config`, except that its zxid becomes the configuration version. The replica
+//! supplies the members and the synced servers just before ([`Pipeline::set_quorum`]) and collects the result just
+//! after ([`Pipeline::take_reconfigured`]). The checks run in the order of `PrepRequestProcessor`, which determines the
+//! error that a client sees.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,24 +20,24 @@ use crate::wire::request::ReconfigRequest;
 use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::txn::Txn;
 
-/// Where the configuration lies.
+/// The znode that holds the configuration.
 pub const CONFIG_PATH: &str = "/zookeeper/config";
 
-/// The ensemble as its leader sees it when a change of its members is asked for.
+/// The leader's view of the ensemble at the time of a `reconfig` request.
 #[derive(Clone, Debug)]
 pub struct QuorumView {
     /// The newest configuration that was proposed.
     pub newest: Arc<Membership>,
-    /// Whether it is not committed yet.
+    /// Whether `newest` is still uncommitted.
     pub is_pending: bool,
-    /// The servers that would acknowledge what is proposed now, the leader among them.
+    /// The servers that would acknowledge a proposal now, including the leader.
     pub synced: BTreeSet<ServerId>,
-    /// What every configuration has to keep to.
+    /// The constraints on any new configuration.
     pub rules: ChangeRules,
 }
 
 impl Pipeline {
-    /// To be called before a `reconfig` is processed by a leader.
+    /// The leader must call this before it processes a `reconfig`.
     pub fn set_quorum(&mut self, view: QuorumView) {
         self.quorum = Some(view);
     }
@@ -47,7 +47,6 @@ impl Pipeline {
         self.reconfigured.take()
     }
 
-    /// Does a `reconfig`, or refuses it.
     pub(super) fn reconfig(
         &mut self,
         now: WallTime,
@@ -69,11 +68,11 @@ impl Pipeline {
         let header = (request.session, request.xid.0);
         let prepared = match (prep.may_reconfigure(), self.ensemble.is_some()) {
             (Err(err), _) => Err(err),
-            // One server alone has nothing to reconfigure.
+            // A standalone server has nothing to reconfigure.
             (Ok(()), false) => Err(ErrorCode::UNIMPLEMENTED),
             (Ok(()), true) => {
                 let quorum = quorum.expect("whoever leads says who could decide before it has a reconfig processed");
-                // The zxid that it is about to get.
+                // The zxid that this transaction will get.
                 changed(&quorum, &wish, Zxid(self.zxid.0 + 1))
                     .and_then(|changed| prep.may_change_config().map(|()| changed))
             }
@@ -98,7 +97,7 @@ impl Pipeline {
     }
 }
 
-/// The configuration that is asked for, if it may be one now.
+/// Returns the requested configuration if it is valid and can be proposed now.
 fn changed(quorum: &QuorumView, wish: &ReconfigRequest<'_>, zxid: Zxid) -> Result<Membership, ErrorCode> {
     if quorum.is_pending {
         return Err(ErrorCode::RECONFIG_IN_PROGRESS);

@@ -1,13 +1,13 @@
-//! The server's side of SASL DIGEST-MD5 (RFC 2831), as Java's `DigestMD5Server` plays it for ZooKeeper: quality of protection
-//! `auth`, one realm, one authentication a connection.
+//! Server side of SASL DIGEST-MD5 (RFC 2831), as ZooKeeper uses Java's `DigestMD5Server`: quality of protection `auth`,
+//! one realm, one authentication per connection.
 //!
 //! ```text
 //!  Begun ──anything──▶ challenge ──response──▶ Done (with rspauth) or Over
 //! ```
 //!
-//! A state machine of pure bytes: the nonce comes in as an argument. Who has answered once, rightly or wrongly, is asked no
-//! more: what comes behind is refused. The identity is always the user whose password was proved; an `authzid`, by which a
-//! client may ask to act as somebody else, goes into the digest and has no other effect.
+//! This is a pure state machine: the caller supplies the nonce. A client gets one attempt, and later messages are
+//! rejected whether or not it succeeded. The identity is always the user whose password was verified. An `authzid` (a
+//! request to act as another user) is part of the digest but has no other effect.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use std::fmt;
 use md5::{Digest, Md5};
 use thiserror::Error;
 
-/// A client's longest message (`DigestMD5Base.MAX_RESPONSE_LENGTH`).
+/// Maximum length of a client message (`DigestMD5Base.MAX_RESPONSE_LENGTH`).
 pub const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// Bytes of randomness in a nonce.
@@ -24,19 +24,19 @@ pub const NONCE_BYTES: usize = 32;
 /// The protocol's name in a digest-uri.
 const SERVICE: &str = "zookeeper";
 
-/// The host's name in a digest-uri, and the realm (`ZooKeeperSaslServer`): a fixed word, because clients reach a server by
-/// many names.
+/// The host name in a digest-uri, and the realm (`ZooKeeperSaslServer`). It is constant because clients reach a server
+/// under many names.
 const HOST: &str = "zk-sasl-md5";
 
-/// The only count that a client which proves itself once can have.
+/// The only valid nonce count, because a client authenticates only once.
 const NONCE_COUNT: &str = "00000001";
 
-/// Users and their passwords, which no log line may show.
+/// Users and their passwords. The passwords must never be logged.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Users(BTreeMap<String, String>);
 
 impl Users {
-    /// These.
+    /// Takes a map from user name to password.
     pub const fn new(passwords: BTreeMap<String, String>) -> Self {
         Self(passwords)
     }
@@ -48,7 +48,7 @@ impl fmt::Debug for Users {
     }
 }
 
-/// Why a client was not believed. For the operator's log: the client hears AUTHFAILED whatever it was.
+/// Why authentication failed. Only for the log: the client always receives AUTHFAILED.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refused {
     /// Longer than [`MESSAGE_BYTES_MAX`].
@@ -57,51 +57,51 @@ pub enum Refused {
     /// Not a list of directives.
     #[error("malformed: {0}")]
     Malformed(&'static str),
-    /// A directive that has to be there, once.
+    /// A required directive is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// A directive that says something else than what was agreed.
+    /// A directive differs from the negotiated value.
     #[error("{0} has an unexpected value")]
     Mismatch(&'static str),
-    /// No such user, or the wrong password: which of the two stays unsaid.
+    /// Unknown user or wrong password. The two cases are deliberately not distinguished.
     #[error("unknown user or wrong password")]
     WrongPassword,
-    /// It has had its turn.
+    /// The client has already used its one attempt.
     #[error("the exchange has already ended")]
     Over,
 }
 
-/// What to tell the client.
+/// The reply to send to the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// A challenge; its response is awaited.
+    /// A challenge that the client must respond to.
     Challenge(Vec<u8>),
-    /// It has proved to be `user`; the token proves that the server knows the password, too.
+    /// The client authenticated as `user`. The token proves that the server also knows the password.
     Proved {
-        /// Who it is.
+        /// The authenticated user name.
         user: String,
         /// `rspauth`.
         token: Vec<u8>,
     },
 }
 
-/// One exchange. See the module's page.
+/// The state of one exchange. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum DigestMd5 {
-    /// Nothing has come yet.
+    /// No message has arrived yet.
     #[default]
     Begun,
-    /// The challenge with this nonce is out.
+    /// A challenge with this nonce was sent.
     Challenged(String),
-    /// It has ended, well or badly.
+    /// The exchange has succeeded or failed.
     Over,
 }
 
 impl DigestMd5 {
-    /// What a client's message brings. `nonce` is called for the randomness of a challenge.
+    /// Processes a client message. `nonce` supplies the random bytes for a challenge.
     ///
     /// # Errors
-    /// If the client is not believed.
+    /// If authentication fails.
     pub fn take(
         &mut self,
         message: &[u8],
@@ -154,7 +154,7 @@ fn check(message: &[u8], nonce: &str, service: &str, host: &str, users: &Users) 
     }
     let response = directives.get("response").ok_or(Refused::Missing("response"))?;
     let authzid = directives.get("authzid");
-    // A password is tried for an unknown user, too, so that the time taken does not tell who is known.
+    // Compute the digest for unknown users too, so that timing does not reveal which users exist.
     let password = users.0.get(&user);
     let of = |a2: &str| {
         let password = password.map_or("", String::as_str);
@@ -168,7 +168,7 @@ fn check(message: &[u8], nonce: &str, service: &str, host: &str, users: &Users) 
     Ok(Step::Proved { user, token })
 }
 
-/// The `response-value` of RFC 2831, 2.1.2.1, with `a2` behind its colon.
+/// The `response-value` of RFC 2831, 2.1.2.1. `a2` is the RFC's A2 string.
 fn digest(
     user: &str,
     realm: &str,
@@ -208,7 +208,7 @@ fn digest(
     hex(&value)
 }
 
-/// A text is hashed as ISO 8859-1 if that has all its letters, else as UTF-8 (RFC 2831, 2.1.2.1).
+/// Text is hashed as ISO 8859-1 if all its characters fit, otherwise as UTF-8 (RFC 2831, 2.1.2.1).
 fn charset(text: &str) -> Vec<u8> {
     let latin: Option<Vec<u8>> = text.chars().map(|letter| u8::try_from(u32::from(letter)).ok()).collect();
     latin.unwrap_or_else(|| text.as_bytes().to_vec())
@@ -218,16 +218,16 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Whether they are equal, in a time that does not depend on where they differ.
+/// Constant-time comparison: the duration does not depend on where the inputs differ.
 fn is_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
-/// The directives whose meaning is known; each may stand once. Others are passed over.
+/// The known directives. Each may appear once. Others are ignored.
 const KNOWN: &[&str] =
     &["authzid", "charset", "cnonce", "digest-uri", "maxbuf", "nc", "nonce", "qop", "realm", "response", "username"];
 
-/// `key=value` with commas between them; a value may be quoted, with backslashes (RFC 2831, 7.1).
+/// Parses comma-separated `key=value` pairs. A value may be quoted, with backslash escapes (RFC 2831, 7.1).
 fn parse(message: &[u8]) -> Result<BTreeMap<&'static str, Vec<u8>>, Refused> {
     let mut found = BTreeMap::new();
     let mut rest = message;
@@ -259,7 +259,7 @@ fn parse(message: &[u8]) -> Result<BTreeMap<&'static str, Vec<u8>>, Refused> {
     }
 }
 
-/// The value at the beginning of `text`, and what stands behind it.
+/// Returns the value at the start of `text` and the remaining input.
 fn value(text: &[u8]) -> Result<(Vec<u8>, &[u8]), Refused> {
     let Some(quoted) = text.strip_prefix(b"\"") else {
         let len = text.iter().position(|byte| *byte == b',' || byte.is_ascii_whitespace()).unwrap_or(text.len());
@@ -296,7 +296,7 @@ mod tests {
         assert_eq!(step, Ok(Step::Proved { user: "chris".to_owned(), token }));
     }
 
-    /// As Java's client answers its server (JDK 17).
+    /// An exchange between Java's client and server (JDK 17).
     const JAVA_NONCE: &str = "eIOq+wGAvoRBgvcvbZDaFzhNFEDkLGjS3za9FhZh";
     const JAVA: &str = "charset=utf-8,username=\"jack\",realm=\"zk-sasl-md5\",\
         nonce=\"eIOq+wGAvoRBgvcvbZDaFzhNFEDkLGjS3za9FhZh\",nc=00000001,cnonce=\"x8UvXgDBhlDA5RI7Vh1n16eEkgiK5Z4qqC6uCrlB\",\
@@ -311,7 +311,7 @@ mod tests {
         let token = b"rspauth=3a0c75b3f8111f7402cdfcf14197750e".to_vec();
         let proved = Ok(Step::Proved { user: "jack".to_owned(), token });
         assert_eq!(java(JAVA), proved);
-        // What Java's server takes as well, tried with it.
+        // Variants that Java's server also accepted when tested.
         for (from, to) in [
             ("charset=utf-8,", ""),
             ("nc=00000001,", ""),
@@ -362,7 +362,7 @@ mod tests {
         assert_eq!(java(""), Err(Missing("username")));
     }
 
-    /// A response as a client makes it.
+    /// Builds a client response.
     fn answer(challenge: &[u8], user: &str, password: &str, authzid: Option<&str>) -> Vec<u8> {
         let challenge = String::from_utf8(challenge.to_vec()).expect("text");
         let nonce = challenge.split("nonce=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("a nonce");
@@ -394,7 +394,7 @@ mod tests {
         assert!(matches!(proved, Ok(Step::Proved { user, .. }) if user == "jack"));
         assert_eq!(exchange.take(b"", &users(), || [0; NONCE_BYTES]), Err(Refused::Over), "not even from the start");
         assert_eq!(exchange.take(&right, &users(), || [0; NONCE_BYTES]), Err(Refused::Over));
-        // Whoever was wrong may not try again with the same nonce.
+        // After a failure the client cannot retry with the same nonce.
         let mut exchange = DigestMd5::default();
         let first = challenge(&mut exchange);
         let wrong = answer(&first, "jack", "no", None);

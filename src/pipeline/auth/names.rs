@@ -1,5 +1,5 @@
-//! Which names an access control list may hold for the schemes `sasl` and `x509`: Kerberos principals (`KerberosName`) and
-//! distinguished names (the constructor of Java's `X500Principal`).
+//! Validation of ACL ids for the `sasl` and `x509` schemes: Kerberos principals (`KerberosName`) and distinguished
+//! names (the constructor of Java's `X500Principal`).
 
 /// Whether `id` is a principal, or any name without an at sign.
 pub(super) fn is_principal(id: &str) -> bool {
@@ -32,7 +32,7 @@ const KEYWORDS: &[&str] = &[
     "UID",
 ];
 
-/// Whether `id` is a distinguished name as RFC 2253 or RFC 1779 writes it. The empty one is.
+/// Whether `id` is a distinguished name according to RFC 2253 or RFC 1779. The empty name is valid.
 pub(super) fn is_distinguished_name(id: &str) -> bool {
     if id.trim().is_empty() {
         return true;
@@ -40,8 +40,8 @@ pub(super) fn is_distinguished_name(id: &str) -> bool {
     pieces(id).is_some_and(|pieces| pieces.iter().all(|piece| is_attribute(piece)))
 }
 
-/// The attributes between commas, semicolons and plus signs that are neither quoted nor escaped. None for an open quote or a
-/// backslash at the end.
+/// Splits a name into attributes at unquoted, unescaped commas, semicolons and plus signs. `None` for an unterminated
+/// quote or a trailing backslash.
 fn pieces(name: &str) -> Option<Vec<&str>> {
     let mut pieces = Vec::new();
     let (mut start, mut quoted, mut escaped) = (0, false, false);
@@ -78,7 +78,7 @@ fn is_value(value: &str) -> bool {
         return !hex.is_empty() && hex.len().is_multiple_of(2) && hex.bytes().all(|digit| digit.is_ascii_hexdigit());
     }
     if let Some(quoted) = value.strip_prefix('"') {
-        // `pieces` has seen to it that the quotes are closed; nothing may stand behind them.
+        // `pieces` has checked that the quote is closed. Nothing may follow the closing quote.
         let mut escaped = false;
         let end = quoted.find(|letter| {
             let ends = letter == '"' && !escaped;
@@ -111,7 +111,7 @@ mod tests {
         }
     }
 
-    /// By the class of JDK 17.
+    /// The expected results come from the JDK 17 class.
     #[test]
     fn x500_principal() {
         let good = [
