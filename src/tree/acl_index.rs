@@ -1,7 +1,7 @@
-//! What a list allows to whom, in order, so that a check takes as long as the client has identities, however long the list is.
+//! A sorted index of an ACL, so that a permission check needs a binary search per identity instead of a scan.
 //!
-//! Clients may store lists with tens of thousands of entries. Each operation of a `multi` checks them again, and so does each watcher's
-//! event.
+//! Clients may store ACLs with tens of thousands of entries. Every operation of a `multi` and every watch event checks
+//! them again.
 
 use super::ip_range::IpRange;
 use crate::wire::acl::{AclList, Perms};
@@ -9,10 +9,10 @@ use crate::wire::acl::{AclList, Perms};
 /// The scheme whose ids are ranges.
 const IP: &str = "ip";
 
-/// The entries of one list, without its bytes: every call needs the list that the index was made of.
+/// The index of one ACL. It does not hold the ACL's bytes, so calls must pass the ACL that it was built from.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct AclIndex {
-    /// One of the places where each scheme and id stands in the list's bytes, in their order, and all that the list allows to them.
+    /// For each distinct scheme and id, in sorted order: an offset into the ACL's bytes and the combined permissions.
     named: Box<[(u32, Perms)]>,
     ranges: Box<[(IpRange, Perms)]>,
 }
@@ -36,31 +36,31 @@ impl AclIndex {
         }
     }
 
-    /// What the list allows to an id of any scheme but `ip`.
+    /// The permissions granted to an id of any scheme except `ip`.
     pub(super) fn of_name(&self, list: &AclList<'_>, scheme: &str, id: &str) -> Perms {
         let wanted = (scheme.as_bytes(), id.as_bytes());
         let found = self.named.binary_search_by(|(at, _)| list.name_at(*at).cmp(&wanted));
         found.map_or(Perms(0), |at| self.named[at].1)
     }
 
-    /// What the list allows to anybody of a scheme.
+    /// The union of the permissions granted to all ids of a scheme.
     pub(super) fn of_scheme(&self, list: &AclList<'_>, scheme: &str) -> Perms {
         self.names(list, scheme).fold(Perms(0), |all, (_, perms)| all.and(perms))
     }
 
-    /// How many different ids of other schemes than `ip` there are.
+    /// The number of distinct ids in schemes other than `ip`.
     pub(super) const fn names_len(&self) -> usize {
         self.named.len()
     }
 
-    /// The ids of one scheme but `ip` in order, and what the list allows to each.
+    /// The sorted ids of a scheme other than `ip`, with their permissions.
     pub(super) fn names<'l>(&self, list: &'l AclList<'_>, scheme: &str) -> impl Iterator<Item = (&'l [u8], Perms)> {
         let from = self.named.partition_point(|(at, _)| list.name_at(*at).0 < scheme.as_bytes());
         let named = self.named[from..].iter().map(|(at, perms)| (list.name_at(*at), *perms));
         named.take_while(|((of, _), _)| *of == scheme.as_bytes()).map(|((_, id), perms)| (id, perms))
     }
 
-    /// What the list allows to a client at this address.
+    /// The permissions granted to a client at this address.
     pub(super) fn of_address(&self, address: &str) -> Perms {
         if self.ranges.is_empty() {
             return Perms(0);
@@ -70,7 +70,7 @@ impl AclIndex {
     }
 }
 
-/// One entry for all equal ones, which stand beside each other, with the permissions of them all.
+/// Merges adjacent equal entries and combines their permissions.
 fn united<T>(mut entries: Vec<(T, Perms)>, is_same: impl Fn(&T, &T) -> bool) -> Box<[(T, Perms)]> {
     entries.dedup_by(|next, kept| {
         let is_same = is_same(&next.0, &kept.0);

@@ -1,9 +1,11 @@
-//! Access control lists, each kept once (Apache's `ReferenceCountedACLCache`).
+//! Interned access control lists (Apache's `ReferenceCountedACLCache`).
 //!
-//! A znode holds a number. [`AclTable`] finds the list by it and belongs to a version: it is cut into chunks, and a
-//! version that still shows a chunk makes the writer copy just that one. [`Interner`] is the writer's side: the number of
-//! a list, and how many znodes have it. A number is used again when no znode of the newest version has it; older
-//! versions keep their own tables, so for them it still means the old list.
+//! A znode stores an ACL id. Each version has an [`AclTable`] that maps ids to ACLs. The table consists of
+//! copy-on-write chunks, so a change copies only one chunk. The writer's [`Interner`] maps ACLs to ids and counts their
+//! znodes.
+//!
+//! An id is reused once no znode of the newest version has it. Older versions keep their own tables, where the id still
+//! means the old ACL.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -13,32 +15,32 @@ use std::sync::Arc;
 use super::acl_index::AclIndex;
 use crate::wire::acl::{AclList, Id, Perms};
 
-/// A list's number in its tree.
+/// Identifies an ACL within one tree.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(transparent)]
 pub struct AclId(pub u32);
 
 impl AclId {
-    /// What a znode without a list has, as the root from the start: everybody may do everything. Apache's -1.
+    /// The id for a znode without an ACL, such as the initial root. It grants everything to everyone. Apache uses -1.
     pub const OPEN: Self = Self(u32::MAX);
 }
 
-/// So many different lists can be numbered: a znode has 29 bits for it, of which all ones are [`AclId::OPEN`].
+/// The maximum number of distinct ACLs. A znode stores the id in 29 bits, and all ones means [`AclId::OPEN`].
 pub(super) const ACL_IDS_MAX: u32 = (1 << 29) - 1;
 
-/// A list, with what is asked of it most.
+/// An ACL with precomputed data for permission checks.
 #[derive(PartialEq, Eq, Debug)]
 pub struct AclEntry {
-    /// As it travels.
+    /// The ACL in wire format.
     pub list: AclList<'static>,
-    /// What everybody may do by it: the fast path of every check. A list without entries forbids nothing, as in Apache
+    /// The permissions granted to everyone: the fast path of every check. An empty ACL allows everything, as in Apache
     /// (`ZooKeeperServer.checkACL`).
     pub anyone: Perms,
     index: AclIndex,
 }
 
 impl AclEntry {
-    /// Looks through a list.
+    /// Indexes an ACL.
     pub fn new(list: AclList<'static>) -> Self {
         let index = AclIndex::new(&list);
         let Id { scheme, id } = Id::anyone();
@@ -46,33 +48,33 @@ impl AclEntry {
         Self { list, anyone, index }
     }
 
-    /// What it allows to this id, of any scheme but `ip`.
+    /// The permissions granted to an id of any scheme except `ip`.
     pub fn of_name(&self, scheme: &str, id: &str) -> Perms {
         self.index.of_name(&self.list, scheme, id)
     }
 
-    /// What it allows to anybody of a scheme, `ip` excepted: all of its entries together.
+    /// The union of the permissions granted to all ids of a scheme other than `ip`.
     pub fn of_scheme(&self, scheme: &str) -> Perms {
         self.index.of_scheme(&self.list, scheme)
     }
 
-    /// How many ids of other schemes than `ip` it names.
+    /// The number of distinct ids in schemes other than `ip`.
     pub const fn names_len(&self) -> usize {
         self.index.names_len()
     }
 
-    /// The ids of one scheme, `ip` excepted, in order, and what it allows to each.
+    /// The sorted ids of a scheme other than `ip`, with their permissions.
     pub fn names(&self, scheme: &str) -> impl Iterator<Item = (&[u8], Perms)> {
         self.index.names(&self.list, scheme)
     }
 
-    /// What its entries of the scheme `ip` allow to a client at this address.
+    /// The permissions that the `ip` entries grant to a client at this address.
     pub fn of_address(&self, address: &str) -> Perms {
         self.index.of_address(address)
     }
 }
 
-/// A list by its bytes, as a key.
+/// A map key that compares ACLs by their bytes.
 struct ByList(Arc<AclEntry>);
 
 impl Borrow<[u8]> for ByList {
@@ -101,11 +103,11 @@ impl Ord for ByList {
     }
 }
 
-/// What is copied for a change, if a version shows it.
+/// Entries per copy-on-write chunk.
 const CHUNK: usize = 256;
 type Chunk = Vec<Option<Arc<AclEntry>>>;
 
-/// The lists of one version, by number.
+/// The ACLs of one version, by id.
 #[derive(Clone)]
 pub(super) struct AclTable {
     open: Arc<AclEntry>,
@@ -118,7 +120,7 @@ impl AclTable {
     }
 
     /// # Panics
-    /// If no znode of the version has it.
+    /// If no znode of this version uses `id`.
     pub(super) fn get(&self, id: AclId) -> &Arc<AclEntry> {
         if id == AclId::OPEN {
             return &self.open;
@@ -130,7 +132,7 @@ impl AclTable {
             .unwrap_or_else(|| panic!("{id:?} is not an ACL of this version"))
     }
 
-    /// All but the open list that has no number.
+    /// All ACLs except the open one, which has no slot in the table.
     pub(super) fn iter(&self) -> impl Iterator<Item = (AclId, &Arc<AclEntry>)> {
         self.chunks
             .iter()
@@ -154,13 +156,13 @@ impl AclTable {
 pub(super) struct Interner {
     /// Ordered rather than hashed: clients choose the lists, and there are few.
     ids: BTreeMap<ByList, AclId>,
-    /// Znodes by list. Zero: the number is free.
+    /// The number of znodes per ACL id. Zero means that the id is free.
     uses: Vec<u64>,
     free: Vec<AclId>,
 }
 
 impl Interner {
-    /// The number of a list, which one more znode has from here on.
+    /// Returns the id of an ACL and increments its reference count.
     ///
     /// # Panics
     /// At [`ACL_IDS_MAX`] different lists, which take more than 100 GB.
@@ -184,7 +186,7 @@ impl Interner {
         id
     }
 
-    /// One znode less has it; with the last the list is forgotten.
+    /// Decrements the reference count and removes the ACL at zero.
     pub(super) fn release(&mut self, table: &mut AclTable, id: AclId) {
         if id == AclId::OPEN {
             return;
@@ -198,17 +200,17 @@ impl Interner {
         }
     }
 
-    /// Whether a list has this number.
+    /// Whether this id is in use.
     pub(super) fn is_known(&self, id: AclId) -> bool {
         id == AclId::OPEN || self.uses.get(id.0 as usize).is_some_and(|&uses| uses > 0)
     }
 
-    /// Counts anew, for a table that was put in place of another: `uses` are the lists of all its znodes.
+    /// Rebuilds the reference counts after the table was replaced. `uses` yields the ACL id of every znode.
     pub(super) fn recount(&mut self, table: &AclTable, uses: impl Iterator<Item = AclId>) {
         self.recount_by(table, uses.map(|id| (id, 1)));
     }
 
-    /// As [`Self::recount`], told how many znodes have each.
+    /// Like [`Self::recount`], with a znode count per id.
     pub(super) fn recount_by(&mut self, table: &AclTable, uses: impl Iterator<Item = (AclId, u64)>) {
         self.ids.clear();
         self.free.clear();
@@ -223,7 +225,7 @@ impl Interner {
         self.free.extend((0_u32..).zip(&self.uses).filter(|(_, uses)| **uses == 0).map(|(id, _)| AclId(id)));
     }
 
-    /// Takes lists that no znode has out of the table.
+    /// Removes unused ACLs from the table.
     pub(super) fn purge(&mut self, table: &mut AclTable) {
         for &id in &self.free {
             if let Some(entry) = table.slot(id).take() {

@@ -1,8 +1,10 @@
 //! The digest of a tree (Apache's `DigestCalculator` and `AdHash`): a CRC32 for each znode, and their wrapping sum.
 //!
-//! A znode's CRC runs over its path, its data and its numbers, in this order, so the CRC of path and data can be kept: a
-//! change of the numbers, such as a parent's when a child comes or goes, then costs 60 bytes whatever the size of the data.
-//! Znodes below `/zookeeper` are left out, because quotas change there on each server by itself; `/zookeeper` is not.
+//! A znode's CRC covers its path, data and stat, in that order, so the CRC of path and data can be cached. A stat
+//! change, such as a parent's when a child is created or deleted, then hashes only 60 bytes.
+//!
+//! Znodes below `/zookeeper` are excluded, because each server updates quotas there independently. `/zookeeper` itself
+//! is included.
 
 use std::collections::VecDeque;
 
@@ -11,9 +13,9 @@ use crc32fast::Hasher;
 use super::znode::StatPersisted;
 use crate::ids::Zxid;
 
-/// Every so many zxids a sample of the digest is kept (`DataTree.DIGEST_LOG_INTERVAL`).
+/// The number of zxids between digest samples (`DataTree.DIGEST_LOG_INTERVAL`).
 pub const HISTORY_INTERVAL: i64 = 128;
-/// So many samples are kept; the oldest is dropped for the next (`DataTree.DIGEST_LOG_LIMIT`).
+/// The number of samples kept. A new one replaces the oldest (`DataTree.DIGEST_LOG_LIMIT`).
 pub const HISTORY_MAX: usize = 1024;
 
 /// Whether a znode is left out of the digest.
@@ -49,7 +51,7 @@ pub(super) fn node_digest(prefix_crc: u32, stat: &StatPersisted) -> u32 {
     hasher.finalize()
 }
 
-/// The digest of a tree right behind a transaction.
+/// The digest of the tree immediately after a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ZxidDigest {
     /// The transaction.
@@ -58,12 +60,12 @@ pub struct ZxidDigest {
     pub digest: u64,
 }
 
-/// Samples of the digest, for operators to compare servers by (the word `hash`).
+/// Digest samples that let operators compare servers (the `hash` command).
 #[derive(Default)]
 pub(super) struct History(VecDeque<ZxidDigest>);
 
 impl History {
-    /// Keeps the digest if its turn has come.
+    /// Records the digest if `zxid` is a multiple of the sampling interval.
     pub(super) fn note(&mut self, zxid: Zxid, digest: u64) {
         if zxid.0 % HISTORY_INTERVAL == 0 {
             if self.0.len() == HISTORY_MAX {
@@ -73,14 +75,14 @@ impl History {
         }
     }
 
-    /// Forgets what came behind a transaction.
+    /// Drops the samples after `to`.
     pub(super) fn rewind(&mut self, to: Zxid) {
         while self.0.back().is_some_and(|sample| sample.zxid > to) {
             self.0.pop_back();
         }
     }
 
-    /// From the oldest on.
+    /// Oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = ZxidDigest> {
         self.0.iter().copied()
     }

@@ -1,8 +1,8 @@
-//! The end of a session: all of its ephemerals go in one transaction, and there may be hundreds of thousands.
+//! Deletes the ephemerals of a closed session. One transaction may delete hundreds of thousands.
 //!
-//! Such a deletion mostly waits for memory: each znode, its path and its place in three maps lie somewhere else. So the session's list
-//! goes as a whole, the paths are sorted without being compared one with another from memory, and what the next deletions will need
-//! is [read together](super::View::look_ahead).
+//! The cost is mostly cache misses: each znode, its path and its entries in three maps are scattered in memory. So the
+//! session's path list is removed as a whole, and the paths are sorted by an inline key. The data for the next
+//! deletions is [prefetched](super::View::look_ahead).
 
 use std::ops::Deref;
 
@@ -25,11 +25,11 @@ impl Tree {
         self.delete_all(&left, zxid, changes);
     }
 
-    /// Deletes znodes in this order. One that is gone already is well.
+    /// Deletes znodes in the given order and ignores missing ones.
     fn delete_all(&mut self, paths: &[impl Deref<Target = str>], zxid: Zxid, changes: &mut Vec<Change>) {
         changes.reserve(2 * paths.len());
         for together in paths.chunks(AHEAD_MAX) {
-            // It does not pay for a few.
+            // Prefetching does not pay off for a partial chunk.
             if let Some(together) = together.first_chunk() {
                 self.look_ahead(together);
             }
@@ -39,7 +39,7 @@ impl Tree {
         }
     }
 
-    /// Makes the deletion of these znodes fast: most of them are children of the first one's parent.
+    /// Prefetches for deleting these znodes. Assumes that most have the same parent as the first.
     fn look_ahead(&self, paths: &[impl Deref<Target = str>; AHEAD_MAX]) {
         self.head.look_ahead(&paths.each_ref().map(|path| path.as_bytes()));
         let parent = split_path(&paths[0]).and_then(|(parent, _)| self.head.znode(parent));
@@ -50,7 +50,8 @@ impl Tree {
     }
 }
 
-/// Sorts paths. Most begin alike, and differ in the next eight bytes: these are compared first, and lie side by side.
+/// Sorts paths. Most differ within eight bytes of their common prefix, so those bytes are stored inline and compared
+/// first.
 pub(super) fn sort(paths: Vec<SharedStr>) -> Vec<SharedStr> {
     let Some(first) = paths.first().cloned() else { return paths };
     let alike = |path: &SharedStr| path.bytes().zip(first.bytes()).take_while(|(one, other)| one == other).count();

@@ -4,7 +4,7 @@
 //! 0                        none: a persistent znode
 //! 0x8000000000000000       container
 //! 0xff0000 | 40 bits       TTL in milliseconds, where extended types are switched on
-//! anything else            the session that an ephemeral znode lives and dies with
+//! anything else            the session that owns an ephemeral znode
 //! ```
 
 /// The owner that marks a container.
@@ -14,19 +14,19 @@ pub const TTL_MAX_MS: i64 = 0xff_ffff_ffff;
 
 /// The top byte of an extended owner.
 const EXTENDED_MASK: i64 = 0xff << 56;
-/// Which extended feature it is, of which TTL is number zero.
+/// Selects the extended feature. TTL is feature 0.
 const FEATURE_MASK: i64 = 0xffff << 40;
 
-/// How owners are read; a server's configuration decides, so all servers of an ensemble must agree.
+/// How `ephemeralOwner` is interpreted. This is per-server configuration, so all members must use the same values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OwnerOptions {
-    /// `extendedTypesEnabled`: whether there are TTL znodes. Where it is off, a TTL's owner reads as a session.
+    /// `extendedTypesEnabled`: enables TTL znodes. If disabled, a TTL owner is interpreted as a session id.
     pub extended_types: bool,
     /// `emulate353TTLNodes`: with extended types, read every negative owner but the container's as a TTL.
     pub emulate_353: bool,
 }
 
-/// What a znode is by its owner.
+/// The type of a znode, derived from its owner.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum OwnerKind {
@@ -41,8 +41,8 @@ pub enum OwnerKind {
 }
 
 impl OwnerKind {
-    /// Reads an owner (`EphemeralType.get`). An extended feature that nobody has defined, which Apache stumbles over, reads
-    /// as a session.
+    /// Classifies an owner (`EphemeralType.get`). An undefined extended feature is treated as a session id; Apache
+    /// throws an exception.
     pub const fn of(owner: i64, options: OwnerOptions) -> Self {
         if owner == 0 {
             Self::Persistent
@@ -58,12 +58,12 @@ impl OwnerKind {
     }
 }
 
-/// The owner that stands for a TTL; none if the TTL is not in `1..=TTL_MAX_MS`.
+/// Encodes a TTL as an owner. `None` if the TTL is not in `1..=TTL_MAX_MS`.
 pub const fn owner_of_ttl(ttl_ms: i64) -> Option<i64> {
     if 0 < ttl_ms && ttl_ms <= TTL_MAX_MS { Some(EXTENDED_MASK | ttl_ms) } else { None }
 }
 
-/// The TTL in milliseconds that an owner of kind [`OwnerKind::Ttl`] stands for.
+/// Decodes the TTL in milliseconds from an owner of kind [`OwnerKind::Ttl`].
 pub const fn ttl_of_owner(owner: i64) -> i64 {
     owner & TTL_MAX_MS
 }

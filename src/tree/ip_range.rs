@@ -1,12 +1,12 @@
 //! Address ranges of access control lists, as Apache's `IPAuthenticationProvider` reads them.
 
-/// An address, perhaps with a number of bits behind a slash. Ranges with the same number of bits stand together in their order.
+/// An address with an optional prefix length. The sort order groups ranges with the same prefix length.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct IpRange {
-    /// 4 or 16.
+    /// The address length in bytes: 4 or 16.
     len: usize,
     bits: u32,
-    /// Those behind `bits` are zero.
+    /// All bits after the first `bits` are zero.
     address: [u8; 16],
 }
 
@@ -28,7 +28,7 @@ impl IpRange {
         }
     }
 
-    /// One address alone.
+    /// Parses a single address without a prefix length.
     pub fn parse_address(text: &str) -> Option<Self> {
         if text.contains(':') {
             return Some(Self { len: 16, bits: 128, address: parse_v6(text)? });
@@ -41,7 +41,7 @@ impl IpRange {
         parts.next().is_none().then_some(Self { len: 4, bits: 32, address })
     }
 
-    /// The range of so many bits that this one is in.
+    /// The enclosing range with prefix length `bits`.
     fn widened(mut self, bits: u32) -> Self {
         let mut left = bits;
         for byte in &mut self.address[..self.len] {
@@ -52,7 +52,7 @@ impl IpRange {
         Self { bits, ..self }
     }
 
-    /// Those of `ranges`, which are in order, that hold this address: one search for each number of bits among them.
+    /// Finds the entries of the sorted `ranges` that contain this address, with one binary search per prefix length.
     pub(super) fn find_in<T>(self, ranges: &[(Self, T)]) -> impl Iterator<Item = &T> {
         let mut rest = ranges;
         std::iter::from_fn(move || {
@@ -86,7 +86,7 @@ fn parse_v6(text: &str) -> Option<[u8; 16]> {
         Some(bytes)
     };
     let Some(behind) = behind else {
-        // Without a gap all eight groups have to be there.
+        // Without `::`, all eight groups are required.
         return groups(before)?.try_into().ok();
     };
     let (before, behind) = (groups(before)?, groups(behind)?);

@@ -1,9 +1,9 @@
-//! A tree from the znodes of a snapshot, which may come in any order and on several threads.
+//! Builds a tree from the znodes of a snapshot, which may arrive in any order and on several threads.
 //!
-//! Most of the work of a znode is to decode it, to take its CRC and to hash its path: each thread does this into a [`Part`] of
-//! its own. When all znodes are there, [`Loader::finish_load`] sorts them and builds the maps, each in one go ([`super::map::Leaves`]):
-//! the znodes' map, and one of its children for each znode that has any. The two kinds know nothing of each other until
-//! the end, so two threads may do them beside each other.
+//! Most of the work per znode is decoding it, computing its CRC and hashing its path. Each thread does this into its
+//! own [`Part`]. [`Loader::finish_load`] then sorts the znodes and bulk-builds the maps ([`super::map::Leaves`]): the
+//! map of all znodes, and a child map for each parent. The two kinds are independent until the end, so two threads can
+//! build them in parallel.
 
 use std::collections::BTreeMap;
 
@@ -19,46 +19,47 @@ use crate::ids::Zxid;
 use crate::wire::acl::AclList;
 use crate::wire::session_key::SessionKey;
 
-/// Why znodes are no tree. The bytes were read well, so this is damage that no checksum saw, or another's mistake.
+/// Why the znodes do not form a tree. They decoded correctly, so the cause is corruption that no checksum caught, or a
+/// bug in the snapshot's writer.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum LoadError {
     /// No znode at "/".
     #[error("the root znode is missing")]
     NoRoot,
-    /// The znode's parent is not there, or its path is none.
+    /// The znode's parent is missing, or its path is invalid.
     #[error("the znode {0} has no parent")]
     DanglingParent(SharedStr),
-    /// Two znodes with one path.
+    /// Two znodes have the same path.
     #[error("the znode {0} appears twice")]
     Duplicate(SharedStr),
-    /// The znode names a list that is not in the table.
+    /// The znode refers to an ACL that is not in the table.
     #[error("the znode {0} has an unknown access control list")]
     UnknownAcl(SharedStr),
 }
 
-/// Some of the znodes of a tree that is being loaded, with what is counted of them.
+/// A subset of the znodes being loaded, with their totals.
 pub struct Part {
     options: NodeOptions,
     znodes: Leaves<Znode>,
-    /// Each znode's name for its parent, in the order in which they came; the root has none.
+    /// Each znode's entry for its parent's child map, in arrival order. The root has none.
     names: Leaves<ChildName>,
     siblings: Vec<Siblings>,
     digest: u64,
     data_size: u64,
-    /// Znodes by list, and one of them.
+    /// Per ACL: the number of znodes and the path of one of them.
     lists: BTreeMap<AclId, (u64, SharedStr)>,
-    /// Those that are listed elsewhere too: what they are, their owner, their path.
+    /// The kind, owner and path of ephemeral, container and TTL znodes, which are also indexed separately.
     owned: Vec<(OwnerKind, i64, SharedStr)>,
-    /// The first whose path is none.
+    /// The first invalid path.
     pathless: Option<SharedStr>,
 }
 
-/// Names that came one behind the other and have one parent.
+/// A run of consecutive names with the same parent.
 struct Siblings {
     parent_hash: u64,
     /// The path of one of them.
     path: SharedStr,
-    /// Where they stand among the part's names.
+    /// Their index range in the part's `names`.
     from: usize,
     to: usize,
 }
@@ -89,18 +90,18 @@ impl Part {
         self.znodes.len()
     }
 
-    /// Whether none is.
+    /// Whether the part has no znodes.
     pub fn is_empty(&self) -> bool {
         self.znodes.is_empty()
     }
 
-    /// Makes room for so many znodes.
+    /// Reserves capacity for this many more znodes.
     pub fn reserve(&mut self, znodes: usize) {
         self.znodes.reserve(znodes);
         self.names.reserve(znodes);
     }
 
-    /// Adds a znode; "" is the root too, as in Apache's snapshots. The list is one that [`Loader::insert_acl`] gave.
+    /// Adds a znode. "" also means the root, as in Apache's snapshots. `acl` must come from [`Loader::insert_acl`].
     pub fn add(&mut self, path: &str, data: Option<&[u8]>, acl: AclId, stat: StatPersisted) {
         let path = if path.is_empty() { "/" } else { path };
         let znode = Znode::new(path.into(), data.map(SharedBytes::from), acl, stat, &self.options);
@@ -151,13 +152,13 @@ impl Part {
     }
 }
 
-/// Runs two closures, one after the other or beside each other, and returns when both have ended.
+/// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// A znode's path and its children.
+/// The path of one child, and the child map of its parent.
 type Family = (SharedStr, Map<ChildName>);
 
-/// Takes the parts of a snapshot and makes a tree of them.
+/// Builds a tree from the parts of a snapshot.
 pub struct Loader {
     tree: Tree,
     part: Part,
@@ -174,9 +175,10 @@ impl Loader {
         Part::new(&self.tree.options)
     }
 
-    /// Adds a list to the table, or finds it there, and gives its number in this tree, whatever it was in the snapshot.
+    /// Interns an ACL and returns its id in this tree, which may differ from its id in the snapshot.
     ///
-    /// If it carries the session password key, it is forgotten at the end, as every list that no znode has.
+    /// If the ACL carries the session password key, the key is loaded. That ACL is dropped at the end, like any unused
+    /// ACL.
     pub fn insert_acl(&mut self, list: &AclList<'_>) -> AclId {
         if let Some(key) = SessionKey::from_list(list) {
             self.tree.head.session_key = Some(key);
@@ -184,7 +186,7 @@ impl Loader {
         self.tree.acls.intern(&mut self.tree.head.acls, list)
     }
 
-    /// Puts in a part. Behind an error the loader is of no more use.
+    /// Adds a part. After an error the loader must be discarded.
     pub fn insert_part(&mut self, part: Part) -> Result<(), LoadError> {
         if let Some((_, (_, path))) = part.lists.iter().find(|(list, _)| !self.tree.acls.is_known(**list)) {
             return Err(LoadError::UnknownAcl(path.clone()));
@@ -197,8 +199,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Makes the tree, as it was right behind `zxid`. Lists that no znode has are forgotten; usage of quotas is counted anew,
-    /// as Apache does.
+    /// Builds the tree as of `zxid`. Drops unused ACLs and, like Apache, recomputes quota usage.
     pub fn finish_load(self, zxid: Zxid) -> Result<Tree, LoadError> {
         self.finish_load_by(zxid, &|one, other| {
             one();
@@ -206,7 +207,7 @@ impl Loader {
         })
     }
 
-    /// As [`Loader::finish_load`], with two threads if `both` has them.
+    /// Like [`Loader::finish_load`], but `both` can run the work on two threads.
     pub fn finish_load_by(self, zxid: Zxid, both: Both<'_>) -> Result<Tree, LoadError> {
         let Self { mut tree, part } = self;
         let Part { znodes, mut names, mut siblings, digest, data_size, lists, owned, pathless, .. } = part;
@@ -231,7 +232,7 @@ impl Loader {
             match head.nodes.get_mut(&mut tree.heap, parent) {
                 Some(parent) if problem.is_none() => parent.children = children.into(),
                 _ => {
-                    // Nothing else shows them.
+                    // Nothing else refers to this map, so free it here.
                     children.clear(&mut tree.heap);
                     problem = problem.or(Some(LoadError::DanglingParent(path)));
                 }
@@ -266,7 +267,7 @@ fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> V
     siblings.sort_unstable_by_key(|some| some.parent_hash);
     let (mut families, mut scratch) = (Vec::new(), Scratch::default());
     for of_hash in siblings.chunk_by_mut(|one, other| one.parent_hash == other.parent_hash) {
-        // One parent's, unless the hash is that of several paths.
+        // These runs have the same parent unless the hashes collide.
         let (first, others) = of_hash.split_first().expect("a chunk is not empty");
         let is_mixed = others.iter().any(|some| some.parent() != first.parent());
         if is_mixed {
@@ -295,7 +296,7 @@ mod tests {
             let path: SharedStr = format!("{}/{number}", parent.trim_end_matches('/')).as_str().into();
             let from = names.len();
             names.push(ChildName(path.clone()));
-            // As if one hash were that of all but the last.
+            // Simulate a hash collision among all parents but the last.
             siblings.push(Siblings { parent_hash: u64::from(parent == "/a/a"), path, from, to: from + 1 });
         }
         let families = raise_families(&mut names, &mut siblings);

@@ -1,23 +1,27 @@
-//! The tree of znodes: what transactions change, and what reads read.
+//! The in-memory tree of znodes.
 //!
-//! [`Tree`] is the one writer: [`Tree::apply`] is Apache's `DataTree.processTxn`, watches left out: it says with
-//! [`Change`]s what watchers may have to hear. [`Tree::cut`] ends a batch and gives a [`Version`] of it, which any thread may
-//! read for as long as it likes, while the writer goes on; a [`View`] is either's content. All znodes are in one persistent
-//! map from path to znode ([`map`]), so a version is a few roots, costs nothing to make, and shares what did not change.
+//! [`Tree`] is the single writer. [`Tree::apply`] corresponds to Apache's `DataTree.processTxn`, but reports
+//! [`Change`]s instead of firing watches. [`Tree::cut`] ends a batch and returns an immutable [`Version`], which any
+//! thread can read for any length of time while the writer continues. A [`View`] gives read access to either.
 //!
-//! | page | |
+//! All znodes are in one persistent map from path to znode ([`map`]). A version is just a few roots, so it is cheap to
+//! create and shares all unchanged nodes.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | [`writer`](self) | `Tree`: the rules of each transaction |
-//! | [`view`](self) | `View`, `Version`, and `Walk`, a walk over a version that can pause |
-//! | [`succession`](self) | whether one state can have come from another |
-//! | [`load`](self) | `Loader`: a tree from the znodes of a snapshot |
-//! | [`znode`](self) | `Znode` and its numbers |
-//! | `subtrees` | how much is below large parts of the tree, for quotas |
-//! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | one rule of ZooKeeper each |
+//! | [`writer`](self) | `Tree`: applies each kind of transaction |
+//! | [`view`](self) | `View`, `Version`, and `Walk`, a resumable iteration over a version |
+//! | [`succession`](self) | whether one state can be a successor of another |
+//! | [`load`](self) | `Loader`: builds a tree from a snapshot |
+//! | [`znode`](self) | `Znode` and its stat |
+//! | `subtrees` | cached totals of large subtrees, for quotas |
+//! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | one ZooKeeper rule each |
 //!
-//! Invariants, which the tests recompute from scratch: every znode but the root has a parent that lists it, and only such
-//! are listed; the digest is the sum over the znodes; a session's ephemerals, the containers and the TTLs are exactly the
-//! znodes with such owners; every list that a znode names is in the table.
+//! Invariants, which the tests recompute from scratch:
+//! - Every znode except the root is listed by its parent, and every listed child exists.
+//! - The digest is the sum of the znode digests.
+//! - The indexes of ephemerals, containers and TTL znodes match the znodes' owners exactly.
+//! - Every ACL that a znode refers to is in the table.
 
 mod acl_index;
 mod acl_table;

@@ -1,8 +1,7 @@
-//! Quotas: which znodes have one, and the text in which limits and usage are kept (Apache's `Quotas`, `StatsTrack` and
-//! `PathTrie`).
+//! Quota paths and the text format of limits and usage (Apache's `Quotas`, `StatsTrack` and `PathTrie`).
 //!
-//! The quota of `/a` is the two znodes `/zookeeper/quota/a/zookeeper_limits` and `.../zookeeper_stats`. The tree keeps the
-//! usage of the deepest quota above each change by writing the data of the second one, without touching its stat.
+//! The quota of `/a` is stored in `/zookeeper/quota/a/zookeeper_limits` and `.../zookeeper_stats`. Each change updates
+//! the usage of the nearest enclosing quota. The tree writes the data of the stats znode without changing its stat.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,7 +9,7 @@ use std::fmt::{self, Write as _};
 
 use super::map::PrefixHasher;
 
-/// Below it are all quotas.
+/// The root of all quota znodes.
 pub const QUOTA_ROOT: &str = "/zookeeper/quota";
 /// The name of a znode that holds limits.
 pub const LIMITS_NAME: &str = "zookeeper_limits";
@@ -20,45 +19,47 @@ pub const STATS_NAME: &str = "zookeeper_stats";
 /// The longest text that is read. Apache writes up to 125 bytes; clients may write anything.
 const TEXT_LEN_MAX: usize = 512;
 
-/// Where the limits of a znode's quota are.
+/// The path of the znode that holds the limits for `path`.
 pub fn limits_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{LIMITS_NAME}")
 }
 
-/// Where the usage of a znode's quota is.
+/// The path of the znode that holds the usage for `path`.
 pub fn stats_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{STATS_NAME}")
 }
 
-/// The znode whose quota is kept below `quota_path`. None where no quota can be: not below [`QUOTA_ROOT`], or it itself.
+/// The path whose quota is stored under `quota_path`. `None` unless `quota_path` is strictly below [`QUOTA_ROOT`].
 pub(super) fn quota_subject(quota_path: &str) -> Option<&str> {
     quota_path.strip_prefix(QUOTA_ROOT).filter(|path| path.starts_with('/'))
 }
 
-/// Limits or usage: numbers by name. A number that is not there is -1: no limit.
+/// Quota limits or usage, as named numbers. A missing number means -1 (no limit).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StatsTrack<'a> {
-    /// `count`: znodes, the subject itself included (soft as a limit).
+    /// `count`: znodes, including the one that has the quota. As a limit it is soft.
     pub count: Option<i64>,
-    /// `bytes`: of data (soft as a limit).
+    /// `bytes`: data size. As a limit it is soft.
     pub bytes: Option<i64>,
     /// `countHardLimit`.
     pub count_hard_limit: Option<i64>,
     /// `byteHardLimit`.
     pub byte_hard_limit: Option<i64>,
-    /// What else was there, kept as it was.
+    /// Unknown pairs, preserved unchanged.
     others: BTreeMap<Cow<'a, str>, i64>,
 }
 
 impl<'a> StatsTrack<'a> {
-    /// Of a number of znodes and bytes.
+    /// A usage of `count` znodes and `bytes` of data.
     pub fn of_usage(count: i64, bytes: i64) -> Self {
         Self { count: Some(count), bytes: Some(bytes), ..Self::default() }
     }
 
-    /// Reads `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. What is no such pair, over which Apache stumbles, is
-    /// left out: clients may write anything there. Of a text that is longer than any quota's only the first pairs are read, among which
-    /// Apache writes the usage: each write below a quota reads this text.
+    /// Parses `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can write anything here, so malformed
+    /// pairs are skipped (Apache throws an exception).
+    ///
+    /// Every write below a quota parses this text, so only the first pairs of an overlong text are read. Apache writes
+    /// the usage there.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };
@@ -78,7 +79,7 @@ impl<'a> StatsTrack<'a> {
         track
     }
 
-    /// Counts a change in.
+    /// Adds a change to the usage.
     pub(super) fn add(&mut self, count: i64, bytes: i64) {
         self.count = Some(self.count.unwrap_or(-1).wrapping_add(count));
         self.bytes = Some(self.bytes.unwrap_or(-1).wrapping_add(bytes));
@@ -109,8 +110,8 @@ impl fmt::Display for StatsTrack<'_> {
     }
 }
 
-/// The paths above a path, the shortest first and without the root, and the path itself, each with its [`hash_str`](super::map::hash_str).
-/// Paths may be thousands of znodes deep, so all are hashed in one pass.
+/// The ancestors of `path` (shortest first, without the root) and `path` itself, each with its
+/// [`hash_str`](super::map::hash_str). Paths may be thousands of levels deep, so all are hashed in one pass.
 pub(super) fn way_to(seed: u64, path: &str) -> impl Iterator<Item = (&str, u64)> {
     let mut hasher = PrefixHasher::new(seed, path.as_bytes());
     let slashes = path.match_indices('/').map(|(at, _)| at).filter(|at| *at > 0);

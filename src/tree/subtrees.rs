@@ -1,10 +1,11 @@
-//! How much is at and below large parts of the tree, so that the usage of a quota need not be counted znode by znode again and again.
+//! Caches the totals of large subtrees, so that quota usage need not be recounted.
 //!
-//! A client may create and delete quotas as often as it likes, above as many znodes as there are, and every member counts for each. So what
-//! was counted once is kept, and follows each change. Counting goes through all znodes, which takes some milliseconds for 300,000; it
-//! finds the totals of all parts on the way to one of the znodes, as there may be a thousand quotas one below the other.
+//! A client can create and delete quotas on huge subtrees repeatedly, and every member needs the usage each time. So a
+//! total is counted once and then updated on every change. Counting scans all znodes, which takes a few milliseconds
+//! for 300,000. One scan yields the totals of all subtrees on the path to one znode, because a thousand quotas may be
+//! nested.
 //!
-//! This only remembers what the tree has: nobody can see whether a total was counted or kept, and it may be forgotten at any time.
+//! The cache has no visible effect and can be cleared at any time.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +14,13 @@ use super::quota::way_to;
 use super::view::View;
 use super::znode::Znode;
 
-/// Parts with fewer znodes are counted each time,
+/// Subtrees with fewer znodes are recounted each time, unless their paths are long.
 const ZNODES_MIN: usize = 256;
-/// if their paths are not longer than this in all.
+/// A small subtree is cached if its paths total more bytes than this.
 const COUNTED_BYTES_MAX: usize = 16 << 10;
 
-/// Bytes of paths at which all is forgotten: clients choose the paths, and each change below them compares its own with them.
+/// The cache is cleared when its paths exceed this many bytes. Clients choose the paths, and every change below them
+/// compares against them.
 const PATHS_BYTES_MAX: usize = 1 << 20;
 
 /// Znodes, and bytes of their data.
@@ -29,7 +31,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Of one znode with so much data.
+    /// The usage of one znode with `bytes` of data.
     pub(super) const fn of_znode(bytes: usize) -> Self {
         Self { znodes: 1, bytes }
     }
@@ -39,21 +41,21 @@ impl Usage {
     }
 }
 
-/// Totals by path. Empty as long as no quota was created above many znodes.
+/// Totals by path. Empty until a quota is created on a large subtree.
 #[derive(Default)]
 pub(super) struct Subtrees {
-    /// By the hash of the path, which is compared, too: of two with one hash, the later is kept.
+    /// Keyed by path hash; lookups also compare the path. On a collision the newer entry wins.
     totals: BTreeMap<u64, (Box<str>, Usage)>,
     paths_bytes: usize,
 }
 
 impl Subtrees {
-    /// Forgets everything, when the tree changes otherwise than by [`Self::replace`].
+    /// Clears the cache. Required after any tree change that is not reported to [`Self::replace`].
     pub(super) fn forget(&mut self) {
         *self = Self::default();
     }
 
-    /// The znode at `path` was `before` and is `after`; nothing if it was or is not there.
+    /// Records that the usage of the znode at `path` changed from `before` to `after`. An absent znode has zero usage.
     pub(super) fn replace(&mut self, seed: u64, path: &str, before: Usage, after: Usage) {
         if self.totals.is_empty() {
             return;
@@ -66,7 +68,7 @@ impl Subtrees {
         }
     }
 
-    /// What is at `path` and below it.
+    /// The total usage of the subtree at `path`.
     pub(super) fn usage(&mut self, view: &View, path: &str) -> Usage {
         if let Some((_, total)) = self.totals.get(&hash_str(view.seed, path)).filter(|(known, _)| **known == *path) {
             return *total;
@@ -75,7 +77,7 @@ impl Subtrees {
             Some(few) if few.len() < ZNODES_MIN && is_short(&few) => {
                 few.iter().fold(Usage::default(), |total, znode| total.and(Usage::of_znode(znode.data_len())))
             }
-            // Any will do: if a part has most of the znodes, it has most likely this one, too.
+            // Any znode will do: a subtree that holds most of the znodes probably holds this one.
             Some(few) => {
                 let total = self.count(view.seed, few.iter().copied(), Way::new(path, few[few.len() / 2].path()));
                 self.keep(hash_str(view.seed, path), path, total);
@@ -90,7 +92,7 @@ impl Subtrees {
         }
     }
 
-    /// Counts the znodes of a part that a way begins with, and keeps the totals of all parts on it.
+    /// Counts the subtree at the start of `way`, and caches the totals of the large subtrees along it.
     fn count<'v>(&mut self, seed: u64, znodes: impl Iterator<Item = &'v Znode>, mut way: Way<'_>) -> Usage {
         for znode in znodes {
             way.add(znode.path(), Usage::of_znode(znode.data_len()));
@@ -116,7 +118,7 @@ impl Subtrees {
     }
 }
 
-/// Whether the paths of these znodes are short enough to go through them each time.
+/// Whether these paths are short enough to recount each time.
 fn is_short(znodes: &[&Znode]) -> bool {
     znodes.iter().map(|znode| znode.path().len()).sum::<usize>() <= COUNTED_BYTES_MAX
 }
@@ -126,11 +128,12 @@ pub(super) fn is_within(znode: &str, path: &str) -> bool {
     path == "/" || znode.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The znodes from a part of the tree down to one below it, each with what is below it and not below the next.
+/// The chain of znodes from a subtree's root to one descendant. Each has the usage of its subtree, excluding the next
+/// one's subtree.
 struct Way<'p> {
-    /// The path of the last.
+    /// The path of the last znode in the chain.
     path: &'p str,
-    /// Where the paths of all of them end, the shortest first.
+    /// The path length of each znode in the chain, shortest first.
     ends: Vec<usize>,
     usages: Vec<Usage>,
 }
@@ -142,10 +145,10 @@ impl<'p> Way<'p> {
         Self { path, usages: vec![Usage::default(); ends.len()], ends }
     }
 
-    /// Counts a znode below the first.
+    /// Counts a znode of the subtree.
     fn add(&mut self, path: &str, usage: Usage) {
         let common = path.bytes().zip(self.path.bytes()).take_while(|(one, other)| one == other).count();
-        // The last whose path ends within what is common, and where a name ends in this path, too.
+        // Find the deepest chain entry that lies within the common prefix and ends at a component boundary of `path`.
         let mut at = self.ends.partition_point(|end| *end <= common);
         if at > 0 && self.ends[at - 1] == common && path.len() > common && path.as_bytes()[common] != b'/' {
             at -= 1;
@@ -164,7 +167,7 @@ mod tests {
     use super::*;
 
     impl Subtrees {
-        /// Whether the total of a part is known without counting.
+        /// Whether the total of a subtree is cached.
         pub(in crate::tree) fn knows(&self, path: &str) -> bool {
             self.totals.values().any(|(known, _)| **known == *path)
         }

@@ -1,25 +1,26 @@
-//! Whether one state of a tree can have come from another.
+//! Checks whether one tree state can be a successor of another.
 
 use super::View;
 use super::znode::Znode;
 
-/// What a state lacks of another.
+/// The data that would be lost by replacing the current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// A znode that is missing, or lacks changes.
     pub path: String,
-    /// How many znodes the other state has, without ephemerals and ZooKeeper's own.
+    /// The number of znodes in the current state, excluding ephemeral and system znodes.
     pub znodes: usize,
-    /// How many of them the other has, too.
+    /// How many of those also exist in the replacement.
     pub survivors: usize,
 }
 
 impl View {
     /// What would be lost if `other` replaced this state; `None` if `other` can be a later state of the same history.
     ///
-    /// A znode is known by its path and by the transaction and time that created it. A later state has no older changes of it, and
-    /// if it is gone there, its parent has changed since. If nothing of this state is left in `other`, that proves nothing, and
-    /// counts as a loss. Ephemerals do not count, as they end with their sessions. Takes time in proportion to the number of znodes.
+    /// A znode is identified by its path, czxid and ctime. In a later state the znode is at least as new, or it is gone
+    /// and its parent has changed since. If no znode survives in `other`, nothing proves a common history, which counts
+    /// as a loss. Ephemerals are ignored because they end with their sessions. Runs in time linear in the number of
+    /// znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
         let (mut znodes, mut survivors) = (0, 0);
         let (mut first, mut lost) = (None, None);
@@ -30,7 +31,7 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // A parent that is gone as well has a parent of its own to explain it.
+                // If the parent is gone too, the check of the parent covers this znode.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

@@ -1,4 +1,4 @@
-//! One state of the tree, to read: the writer's head, or a version that stays as it is.
+//! Read access to one state of the tree: the writer's head or an immutable version.
 
 use std::cmp::Reverse;
 use std::ops::Deref;
@@ -12,7 +12,7 @@ use super::znode::{Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
 
-/// What reads need.
+/// A readable state of the tree.
 pub struct View {
     pub(super) seed: u64,
     pub(super) nodes: Map<Znode>,
@@ -70,7 +70,7 @@ impl View {
         self.digest
     }
 
-    /// Znodes, the root counted twice, as Apache counts (it has it under "" and "/").
+    /// The number of znodes. The root counts twice, as in Apache, which stores it under "" and "/".
     pub fn node_count(&self) -> usize {
         self.nodes.len() + 1
     }
@@ -91,7 +91,7 @@ impl View {
         self.nodes.get(self.seed, path)
     }
 
-    /// Makes [`View::znode`] fast for these paths, the first [`AHEAD_MAX`] of them, which need not be anything.
+    /// Prefetches the first [`AHEAD_MAX`] paths for [`View::znode`]. The paths need not exist or be valid.
     pub fn look_ahead(&self, paths: &[&[u8]]) {
         let mut hashes = [0; AHEAD_MAX];
         for (hash, path) in hashes.iter_mut().zip(paths) {
@@ -105,21 +105,21 @@ impl View {
         self.nodes.iter()
     }
 
-    /// A list that a znode of this view has.
+    /// Looks up an ACL by id.
     ///
     /// # Panics
-    /// If none has it.
+    /// If no znode of this view uses `id`.
     #[inline]
     pub fn acl(&self, id: AclId) -> &Arc<AclEntry> {
         self.acls.get(id)
     }
 
-    /// All lists; [`AclId::OPEN`], which means the same everywhere, is not among them.
+    /// All ACLs except [`AclId::OPEN`], which is the same in every tree.
     pub fn acls(&self) -> impl Iterator<Item = (AclId, &Arc<AclEntry>)> {
         self.acls.iter()
     }
 
-    /// The lists of a snapshot: those of znodes, and one that carries the session password key.
+    /// The ACLs to write to a snapshot: those of the znodes, plus one that carries the session password key.
     pub fn saved_acls(&self) -> Vec<(AclId, Arc<AclEntry>)> {
         let mut lists: Vec<_> = self.acls().map(|(id, entry)| (id, Arc::clone(entry))).collect();
         if let Some(key) = self.session_key {
@@ -129,7 +129,7 @@ impl View {
         lists
     }
 
-    /// The key of sessions' passwords, if the ensemble has or had one.
+    /// The session password key, if the ensemble has or had one.
     pub fn session_key(&self) -> Option<SessionKey> {
         self.session_key
     }
@@ -139,7 +139,7 @@ impl View {
         self.session_key.is_some_and(|key| key.stage == KeyStage::InUse)
     }
 
-    /// A hash under the tree's secret seed: clients cannot choose texts that have the same.
+    /// Hashes with the tree's secret seed, so clients cannot construct collisions.
     pub fn hash(&self, text: &[u8]) -> u64 {
         hash_bytes(self.seed, text)
     }
@@ -184,7 +184,7 @@ impl View {
         self.quotas.iter().map(|listed| &*listed.0)
     }
 
-    /// How many znodes are below a path, at any depth. Takes as long as there are many.
+    /// The number of descendants of a path. Runs in time linear in that number.
     pub fn all_children_number(&self, path: &str) -> usize {
         if path == "/" {
             return self.nodes.len() - 1;
@@ -193,16 +193,16 @@ impl View {
         self.few_within(path).map_or_else(all, |few| few.len()).saturating_sub(1)
     }
 
-    /// The znodes at a path and below it, if these are so few that to go down to them takes less than to look through all.
+    /// The znodes of the subtree at `path`, if descending to them is cheaper than scanning all znodes.
     pub(super) fn few_within(&self, path: &str) -> Option<Vec<&Znode>> {
-        // A step down costs about as much as 20 steps of a walk over everything, which is in the order of the memory.
+        // One descent step costs about as much as 20 steps of a full scan, which follows memory order.
         let steps_max = 16 + self.nodes.len() / 16;
         let mut few = Vec::new();
         self.descend(path, steps_max, |znode| few.push(znode)).then_some(few)
     }
 
-    /// Visits a znode, if it is there, and all below it, parents first; false if there are more than `steps_max`. Not
-    /// recursive: paths may be as deep as frames are long.
+    /// Visits the subtree at `path`, if any, parents first. Returns false if it has more than `steps_max` znodes.
+    /// Iterative, because only the frame size limits the depth of a path.
     pub(super) fn descend<'v>(&'v self, path: &str, steps_max: usize, mut visit: impl FnMut(&'v Znode)) -> bool {
         let mut steps_left = steps_max;
         let mut open = Vec::from_iter(self.znode(path));
@@ -220,7 +220,7 @@ impl View {
     }
 }
 
-/// A state of the tree that stays as it is for as long as somebody holds it.
+/// An immutable, shareable state of the tree.
 #[derive(Clone)]
 pub struct Version(Arc<Pinned>);
 
@@ -230,7 +230,7 @@ struct Pinned {
 }
 
 impl Version {
-    /// The pin must be of the version whose roots the view shares.
+    /// The pin must belong to the version whose roots the view shares.
     pub(super) fn new(view: View, pin: Pin) -> Self {
         Self(Arc::new(Pinned { view, pin }))
     }
@@ -239,7 +239,7 @@ impl Version {
         &self.0.pin
     }
 
-    /// Its pin, if nobody else holds this version: then nobody else ever will.
+    /// The pin, if this is the only handle to the version. No other reader can then obtain one.
     fn sole_pin(&mut self) -> Option<&Pin> {
         Arc::get_mut(&mut self.0).map(|pinned| &pinned.pin)
     }
@@ -253,30 +253,30 @@ impl Deref for Version {
     }
 }
 
-/// A walk over all znodes of a version that can pause: what a snapshot writes between batches of the log.
+/// A resumable walk over all znodes of a version. Snapshots use it to make progress between log batches.
 ///
-/// Each znode comes once, in no particular order, so a parent may come after its child. Memory that only this version needs is
-/// freed behind the walk, if nobody else holds the version. So nothing but the walk reads it.
+/// Each znode is visited once, in no particular order, so a parent may come after its child. If the walk is the only
+/// holder of the version, it releases the memory it has passed. That is why it gives no other access to the version.
 pub struct Walk {
     version: Version,
-    /// Where it goes on; none before the start.
+    /// The position to resume from. `None` before the first visit.
     cursor: Option<Cursor>,
     left: usize,
 }
 
 impl Walk {
-    /// From the start.
+    /// Starts a walk over `version`.
     pub fn new(version: Version) -> Self {
         Self { left: version.nodes.len(), version, cursor: None }
     }
 
-    /// Znodes to come.
+    /// The number of znodes not yet visited.
     pub fn left(&self) -> usize {
         self.left
     }
 
-    /// Shows the next znodes to `visit`, as long as it returns true (of which the next visit begins behind the last one
-    /// seen) and there are more. True when all have been seen.
+    /// Passes znodes to `visit` until it returns false or none remain. The next call resumes after the last visited
+    /// znode. Returns true when all have been visited.
     pub fn visit(&mut self, mut visit: impl FnMut(&Znode) -> bool) -> bool {
         let nodes = &self.version.nodes;
         let mut iter = self.cursor.as_ref().map_or_else(|| nodes.iter(), |cursor| nodes.iter_from(cursor));
@@ -296,26 +296,26 @@ impl Walk {
     }
 }
 
-/// A walk over all znodes of a version, each parent before its children, that can pause: what Apache's snapshots ask for.
+/// A resumable walk that visits each parent before its children, as Apache's snapshot format requires.
 ///
-/// It shows the znodes with children first, the shortest paths before the others, and then the rest as [`Walk`] does, with memory freed
-/// behind it. The first visit finds the znodes with children, and takes as long as there are many znodes.
+/// It first visits the znodes with children, shortest path first. It then visits the rest like [`Walk`], releasing
+/// memory as it goes. The first call scans all znodes to find the parents.
 pub struct Descent {
-    /// Znodes with children that are still to come, the next one last. None before the first visit.
+    /// The parents not yet visited, in reverse order. `None` before the first visit.
     parents: Option<Vec<SharedStr>>,
     rest: Walk,
 }
 
 impl Descent {
-    /// From the root.
+    /// Starts at the root.
     pub fn new(version: Version) -> Self {
         Self { parents: None, rest: Walk::new(version) }
     }
 
-    /// Shows the next znodes to `visit`, as long as it returns true (of which the next visit begins behind the last one
-    /// seen) and there are more. True when all have been seen.
+    /// Passes znodes to `visit` until it returns false or none remain. The next call resumes after the last visited
+    /// znode. Returns true when all have been visited.
     pub fn visit(&mut self, mut visit: impl FnMut(&Znode) -> bool) -> bool {
-        // The root is one, whether or not it has children.
+        // The root counts as a parent even without children.
         let is_parent = |znode: &Znode| znode.num_children() > 0 || &*znode.path == "/";
         let view: &View = &self.rest.version;
         let parents = self.parents.get_or_insert_with(|| {

@@ -1,9 +1,10 @@
-//! The writer: the newest state, and what each transaction does to it (Apache's `DataTree.processTxn`).
+//! Applies transactions to the newest state of the tree (Apache's `DataTree.processTxn`).
 //!
-//! Transactions are absolute and already checked, so none is refused here; but a log that was written beside a fuzzy snapshot
-//! of Apache's may be replayed over znodes that already have what it says. Therefore: a parent's cversion and pzxid only
-//! grow; a znode that exists already, or does not any more, is an error *value* after which the tree is as well as before;
-//! whatever the record says, nothing panics.
+//! Transactions carry absolute values and are already validated. However, a log may be replayed over a fuzzy Apache
+//! snapshot that already contains some of its effects. Therefore:
+//! - A parent's cversion and pzxid only increase.
+//! - A znode that already exists, or is already gone, gives an error *value* and leaves the tree consistent.
+//! - No record can cause a panic.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// So many nodes of the map at least are looked at when a batch ends, to see whether they can be freed: some 0.1 ms.
+/// The minimum budget of retired nodes to examine at the end of a batch (about 0.1 ms).
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -34,7 +35,7 @@ const ZOOKEEPER: &str = "/zookeeper";
 /// The znode that holds the ensemble's configuration.
 const CONFIG: &str = "/zookeeper/config";
 
-/// How a tree is to be.
+/// Tree settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Options {
     /// Seeds the maps' hash. Clients should not be able to guess it.
@@ -57,56 +58,56 @@ impl Options {
     }
 }
 
-/// What a transaction came to.
+/// The result of applying a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// OK, or why it did nothing or only a part; for a refused request, what the record says.
+    /// OK, or the reason why it had no effect or a partial one. For a rejected request, the error in the record.
     pub err: ErrorCode,
-    /// The znode's stat behind it, for the operations whose answers carry one: create2, createTTL, createContainer,
+    /// The znode's resulting stat, for operations whose reply includes one: create2, createTTL, createContainer,
     /// setData, setACL, reconfig.
     pub stat: Option<Stat>,
-    /// One for each of a multi's, as far as they were looked at.
+    /// For a multi: one result per processed operation.
     pub subs: Vec<AppliedSub>,
 }
 
-/// What one transaction of a multi came to.
+/// The result of one operation in a multi.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppliedSub {
     /// Its operation; [`OpCode::ERROR`] throughout a failed multi.
     pub op: OpCode,
     /// As in [`Applied`].
     pub err: ErrorCode,
-    /// As in [`Applied`], and of a create: its client may have asked for create2.
+    /// As in [`Applied`], but also set for create, because the client may have sent create2.
     pub stat: Option<Stat>,
 }
 
-/// Which watches a change concerns.
+/// The watches that a change triggers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tables {
-    /// Those left by exists and getData, and the persistent ones.
+    /// Watches set by exists and getData, and persistent watches.
     Data,
-    /// Those left by getChildren, and the persistent but not the recursive ones.
+    /// Watches set by getChildren, and non-recursive persistent watches.
     Child,
-    /// First the former, then of the latter those of watchers that have not just been told.
+    /// Data watches first, then the child watches of watchers not yet notified.
     DataThenChild,
 }
 
-/// One thing that watchers may have to hear of.
+/// A tree change that may trigger watches.
 #[derive(Clone, Debug)]
 pub struct Change {
     /// What happened.
     pub event: EventType,
-    /// Where.
+    /// The affected znode.
     pub path: SharedStr,
-    /// By which transaction.
+    /// The transaction that caused it.
     pub zxid: Zxid,
-    /// By this list a watcher must be allowed to READ: the znode's own, for a child's coming and going the parent's.
+    /// The ACL that must grant READ to the watcher: the znode's own, or the parent's for a change of children.
     pub acl: Arc<AclEntry>,
-    /// Which watches to look through.
+    /// The watches to trigger.
     pub tables: Tables,
 }
 
-/// The one writer's side of the tree: its newest state and how to change it.
+/// The single writer of the tree. Owns its newest state, the head.
 pub struct Tree {
     pub(super) head: View,
     pub(super) heap: Heap,
@@ -114,21 +115,21 @@ pub struct Tree {
     pub(super) options: Options,
     history: History,
     pub(super) subtrees: Subtrees,
-    /// Nodes that waited to be freed behind the last cut.
+    /// The number of retired nodes after the last cut or reclaim.
     retired_before: usize,
 }
 
-/// Why a transaction did not do what it says, and the stat if it did.
+/// The resulting stat, if any, or the reason why the transaction failed.
 type Outcome = Result<Option<Stat>, ErrorCode>;
 
 impl Tree {
-    /// What a server has that has never had a client: the root, `/zookeeper`, its `quota` and its `config`.
+    /// The initial tree: the root, `/zookeeper`, and its children `quota` and `config`.
     pub fn new(options: Options) -> Self {
         let mut tree = Self::without_znodes(options);
         for path in [ROOT, ZOOKEEPER, QUOTA_ROOT, CONFIG] {
             let acl =
                 if path == CONFIG { tree.acls.intern(&mut tree.head.acls, &AclList::READ_ONLY) } else { AclId::OPEN };
-            // No client has changed its list, but Apache sets that of `config` with a version of -1 behind its creation.
+            // Apache sets the ACL of `config` with version -1 after creating it.
             let stat = StatPersisted { aversion: if path == CONFIG { -1 } else { 0 }, ..StatPersisted::default() };
             let znode = Znode::new(path.into(), Some(SharedBytes::from(&b""[..])), acl, stat, &options.node_options());
             assert!(!tree.add(znode), "a new tree has {path} twice");
@@ -139,12 +140,12 @@ impl Tree {
         tree
     }
 
-    /// Writes the configuration of the ensemble into its znode, as every member does by itself when it starts and when it has got
-    /// another state (`ZKDatabase.initConfigInZKDatabase`): no transaction says so. `version` is the configuration's. The
-    /// digest leaves this znode out, and the zxid stays.
+    /// Writes the ensemble's configuration to its znode without a transaction (`ZKDatabase.initConfigInZKDatabase`).
+    /// Every member does this at startup and after installing a state. `version` is the configuration version. The
+    /// digest and the zxid do not change.
     pub fn set_config(&mut self, text: &[u8], version: Zxid, time: WallTime, changes: &mut Vec<Change>) {
         if self.head.znode(CONFIG).is_none() {
-            // The snapshot was written by a server that knew of no such znode.
+            // The snapshot came from a server that did not have this znode.
             let acl = self.acls.intern(&mut self.head.acls, &AclList::READ_ONLY);
             let stat = StatPersisted { aversion: -1, ..StatPersisted::default() };
             let znode =
@@ -194,13 +195,15 @@ impl Tree {
         self.history.iter()
     }
 
-    /// What the versions hold.
+    /// The memory used by all versions.
     pub fn heap_stats(&self) -> HeapStats {
         self.heap.stats()
     }
 
-    /// Ends a batch: gives a version of the present state, and frees some of what no version shows any more: more than the
-    /// batch left behind, but not all that was kept for a snapshot at once, which would take as long as the snapshot is big.
+    /// Ends a batch and returns a version of the current state.
+    ///
+    /// Also frees unused nodes, with a budget larger than the number this batch retired. The budget is limited because
+    /// freeing everything that a snapshot retained would pause for a time proportional to its size.
     pub fn cut(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
@@ -210,19 +213,19 @@ impl Tree {
         version
     }
 
-    /// Frees what no version shows any more, looking at so many nodes of the map at most; true if none is left over. For when
-    /// there is nothing else to do: [`Tree::cut`] keeps up by itself.
+    /// Frees unused nodes, examining at most `nodes_max`. Returns true if no work remains. Meant for idle time: under
+    /// load, [`Tree::cut`] keeps up by itself.
     pub fn reclaim(&mut self, nodes_max: usize) -> bool {
         let is_all = self.heap.reclaim_some(nodes_max);
         self.retired_before = self.heap.stats().retired_nodes;
         is_all
     }
 
-    /// Makes an older version the newest state again, as a leader must that loses its office before its last writes were
-    /// committed. Takes as long as there are many znodes.
+    /// Rolls back to an older version, for a leader that steps down with uncommitted writes. Runs in time linear in the
+    /// number of znodes.
     ///
     /// # Panics
-    /// If the version is not one that this tree's newest state descends from.
+    /// If the version is not an ancestor of the head.
     pub fn rewind(&mut self, to: &Version) {
         let (pin, was) = (to.pin(), &**to);
         self.heap.rewind(pin);
@@ -242,10 +245,10 @@ impl Tree {
         self.history.rewind(was.zxid);
     }
 
-    /// Does what a transaction says, and adds to `changes` what watchers may have to hear, in Apache's order.
+    /// Applies a transaction and appends its watch events to `changes`, in Apache's order.
     ///
-    /// For any transaction, whatever it says, in any state; done twice it is as if done once, apart from errors for what
-    /// exists already or no longer. It takes its zxid even if it is an error.
+    /// Accepts any transaction in any state. Idempotent, apart from errors for znodes that already exist or are gone.
+    /// The zxid advances even for an error.
     pub fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>, changes: &mut Vec<Change>) -> Applied {
         let mut applied = Applied { err: ErrorCode::OK, stat: None, subs: Vec::new() };
         if let Txn::Multi(subs) = txn {
@@ -281,7 +284,8 @@ impl Tree {
         applied
     }
 
-    /// Does what a transaction says of the session password key ([`KeyChange::of_record`]). To be called with [`Self::apply`].
+    /// Applies a transaction's change to the session password key ([`KeyChange::of_record`]). Call it together with
+    /// [`Self::apply`].
     pub fn change_session_key(&mut self, change: KeyChange) {
         self.head.session_key = match change {
             KeyChange::Set(key) => Some(key),
@@ -329,7 +333,8 @@ impl Tree {
         let (parent_path, name) = split_path(&create.path).ok_or_else(|| no_such_child(&create.path))?;
         let head = &mut self.head;
         if head.znode(&create.path).is_some() {
-            // In a fuzzy snapshot the znode may name a list that was not yet in the table: the transaction sets it right.
+            // In a fuzzy snapshot the znode may refer to an ACL that was not in the table yet. The transaction repairs
+            // that.
             self.replace_acl(&create.path, &create.acl);
             return Err(ErrorCode::NODE_EXISTS);
         }
@@ -374,7 +379,7 @@ impl Tree {
     pub(super) fn delete(&mut self, path: &str, zxid: Zxid, changes: &mut Vec<Change>) -> Result<(), ErrorCode> {
         let (parent_path, name) = split_path(path).ok_or_else(|| no_such_child(path))?;
         let head = &mut self.head;
-        // The parent's pzxid comes first: the child may be gone from a fuzzy snapshot whose parent is older.
+        // Update the parent's pzxid first: a fuzzy snapshot may lack the child but have an older parent.
         let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
         if zxid > parent.persisted().pzxid {
             head.digest = head.digest.wrapping_sub(parent.digest());
@@ -444,8 +449,8 @@ impl Tree {
         Ok(znode.stat())
     }
 
-    /// Takes the list of a session that ends; sorted, so that watchers and replicas hear of them in one order, whatever the maps are seeded
-    /// with. Its znodes have to be [deleted](Self::delete) next.
+    /// Removes and returns the ephemeral paths of a closing session. They are sorted, so that watchers and replicas see
+    /// the same order with any hash seed. The caller must then [delete](Self::delete) the znodes.
     pub(super) fn take_ephemerals(&mut self, session: SessionId) -> Vec<SharedStr> {
         let head = &mut self.head;
         let Some(owner) = head.owners.get(head.seed, &session) else { return Vec::new() };
@@ -454,8 +459,8 @@ impl Tree {
         paths
     }
 
-    /// Puts a znode in and counts it, all but its parent's entry for it. True if there was one with its path, which must not
-    /// be: the tree is spoilt then.
+    /// Inserts a znode and updates the totals, but not the parent's child map. Returns true if the path already
+    /// existed, which is a bug and leaves the tree inconsistent.
     #[must_use]
     pub(super) fn add(&mut self, znode: Znode) -> bool {
         let head = &mut self.head;
@@ -470,7 +475,7 @@ impl Tree {
         self.head.nodes.insert(&mut self.heap, znode)
     }
 
-    /// Enters a znode into the list that is kept of its kind.
+    /// Adds an ephemeral, container or TTL znode to the index for its kind.
     pub(super) fn list_by_owner(&mut self, kind: OwnerKind, owner: i64, path: SharedStr) {
         let head = &mut self.head;
         match kind {
@@ -489,7 +494,7 @@ impl Tree {
         }
     }
 
-    /// Takes a znode without children out, all but its parent's entry for it.
+    /// Removes a childless znode. Does not update the parent's child map.
     fn remove(&mut self, path: &SharedStr) {
         let head = &mut self.head;
         let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
@@ -503,7 +508,7 @@ impl Tree {
             OwnerKind::Ttl => drop(head.ttls.remove(&mut self.heap, path)),
             OwnerKind::Ephemeral => {
                 let session = SessionId(znode.stat.ephemeral_owner);
-                // The list of a session that ends is taken before its znodes go.
+                // For a closing session, `take_ephemerals` may already have removed the owner.
                 if let Some(owner) = head.owners.get_mut(&mut self.heap, &session) {
                     owner.paths.remove(&mut self.heap, path);
                     if owner.paths.is_empty() {
@@ -517,13 +522,13 @@ impl Tree {
         self.acls.release(&mut head.acls, acl);
     }
 
-    /// Takes out all below a znode. Only in replays over a fuzzy snapshot does a deletion find children: they were created
-    /// when the znode was there for a second time, and the log will create both again.
+    /// Removes all descendants of a znode. A delete finds children only during replay over a fuzzy snapshot. They
+    /// belong to a later incarnation of the znode, and the log will create both again.
     fn remove_below(&mut self, path: &SharedStr) {
         self.subtrees.forget();
         let mut below = Vec::new();
         self.head.descend(path, usize::MAX, |znode| below.push(znode.path.clone()));
-        // Parents came first, so from the back children come first.
+        // Parents were collected first, so reverse order removes children first.
         for path in below[1..].iter().rev() {
             let (parent, name) = split_path(path).expect("a path below another has a parent");
             let parent = self.head.nodes.get_mut(&mut self.heap, parent).expect("children are removed before parents");
@@ -532,7 +537,7 @@ impl Tree {
         }
     }
 
-    /// Enters a znode into its parent's children; false if there is no parent.
+    /// Adds a znode to its parent's child map. Returns false if there is no parent.
     fn list_child(&mut self, path: SharedStr) -> bool {
         let Some((parent, _)) = split_path(&path) else { return false };
         let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent) else { return false };
@@ -540,7 +545,7 @@ impl Tree {
         true
     }
 
-    /// Gives a znode another list; false if it is not there.
+    /// Replaces a znode's ACL. Returns false if the znode does not exist.
     fn replace_acl(&mut self, path: &str, list: &AclList<'_>) -> bool {
         let head = &mut self.head;
         let Some(before) = head.znode(path).map(|znode| znode.acl_id()) else { return false };
@@ -552,7 +557,7 @@ impl Tree {
         true
     }
 
-    /// Leads the parent of an existing child to where the child's creation left it (`setCversionPzxid`).
+    /// Advances the parent of an existing child to its state after the child's creation (`setCversionPzxid`).
     fn raise_cversion(&mut self, child: &str, cversion: i32, zxid: Zxid) {
         let head = &mut self.head;
         let Some((parent, _)) = split_path(child) else { return };
@@ -562,7 +567,7 @@ impl Tree {
         head.digest = head.digest.wrapping_add(parent.digest());
     }
 
-    /// Counts a change into the usage of the deepest quota above it.
+    /// Adds a change to the usage of the nearest enclosing quota.
     fn count_usage(&mut self, path: &str, count: i64, bytes: i64) {
         if let Some(subject) = self.head.quota_for(path) {
             let stats_path = stats_path(subject);
@@ -574,14 +579,14 @@ impl Tree {
         }
     }
 
-    /// Counts the usage of a quota anew (`updateQuotaForPath`).
+    /// Recomputes the usage of a quota (`updateQuotaForPath`).
     pub(super) fn recount_quota(&mut self, subject: &str) {
         let usage = self.subtrees.usage(&self.head, subject);
         let (count, bytes) = (usage.znodes as i64, usage.bytes as i64);
         self.write_usage(&stats_path(subject), &StatsTrack::of_usage(count, bytes).to_string());
     }
 
-    /// Enters a subject that has limits, with its usage, when a snapshot is loaded.
+    /// Registers a quota and computes its usage while loading a snapshot.
     pub(super) fn load_quota(&mut self, subject: &str) {
         self.recount_quota(subject);
         self.list_quota(subject);
@@ -593,7 +598,7 @@ impl Tree {
         }
     }
 
-    /// Writes usage, without a version and unseen by watches and the digest, as Apache does.
+    /// Writes quota usage. As in Apache, this affects no version, watch or digest.
     fn write_usage(&mut self, stats_path: &str, usage: &str) {
         let head = &mut self.head;
         let Some(znode) = head.nodes.get_mut(&mut self.heap, stats_path) else { return };
@@ -603,7 +608,7 @@ impl Tree {
         self.subtrees.replace(self.head.seed, stats_path, Usage::of_znode(before), Usage::of_znode(usage.len()));
     }
 
-    /// Counts the znodes of each list, and leaves in the table only what znodes have: behind a load that entered all lists first.
+    /// Sets the ACL reference counts and drops unused ACLs. Called after a load, which interns all ACLs first.
     pub(super) fn count_acls(&mut self, znodes: impl Iterator<Item = (AclId, u64)>) {
         let head = &mut self.head;
         self.acls.recount_by(&head.acls, znodes);
@@ -634,7 +639,7 @@ impl Drop for Tree {
     }
 }
 
-/// Sets a parent's cversion to what it is behind the creation of a child, unless it is behind a later one already.
+/// Sets a parent's cversion and pzxid for a child's creation, unless they already reflect a later one.
 fn raise(parent: &mut Znode, cversion: i32, zxid: Zxid) {
     let cversion = if cversion == -1 { parent.stat.cversion.wrapping_add(1) } else { cversion };
     if cversion > parent.stat.cversion {
@@ -643,13 +648,13 @@ fn raise(parent: &mut Znode, cversion: i32, zxid: Zxid) {
     }
 }
 
-/// A path's length as Java has it, and the data's.
+/// The path length in UTF-16 units, as in Java, plus the data length.
 pub(super) fn size_of_znode(znode: &Znode) -> u64 {
     let path = if znode.path.is_ascii() { znode.path.len() } else { znode.path.encode_utf16().count() };
     (path + znode.data_len()) as u64
 }
 
-/// Whether Apache knows an operation as part of a multi.
+/// Whether Apache accepts this operation inside a multi.
 fn is_of_multi(op: OpCode, txn: &Txn<'_>) -> bool {
     match txn {
         Txn::Create(_) | Txn::Delete { .. } | Txn::Check { .. } | Txn::Error { .. } => true,
@@ -658,7 +663,7 @@ fn is_of_multi(op: OpCode, txn: &Txn<'_>) -> bool {
     }
 }
 
-/// What it means that a path is no child of anything. Apache fails in other ways, but never gets such transactions.
+/// The error for a path without a parent. Apache would fail differently, but never receives such transactions.
 fn no_such_child(path: &str) -> ErrorCode {
     if path == ROOT { ErrorCode::BAD_ARGUMENTS } else { ErrorCode::NO_NODE }
 }

@@ -1,8 +1,8 @@
-//! A znode, and the small entries that point to one by its path.
+//! Znodes, and the small index entries that refer to them by path.
 //!
-//! Sized for millions: 96 bytes, beside the path and the data, each one allocation that everything shares which names them:
-//! the znode's own copies in older versions, its parent's entry for it, a session's list, the events for watchers. So a
-//! change of the stat copies neither.
+//! A tree holds millions of znodes, so each takes only 96 bytes plus its path and data. Path and data are one
+//! allocation each. Older versions, the parent's child map, the session's ephemeral list and watch events share them. A
+//! stat change therefore copies neither.
 
 use std::hint::black_box;
 use std::ops::{Deref, DerefMut};
@@ -15,7 +15,7 @@ use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 use crate::wire::stat::Stat;
 
-/// A znode's numbers as they are kept (Apache's `StatPersisted`).
+/// A znode's stat in its stored form (Apache's `StatPersisted`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StatPersisted {
     /// The transaction that created it.
@@ -28,17 +28,18 @@ pub struct StatPersisted {
     pub mtime: WallTime,
     /// The transaction that last added or removed a child.
     pub pzxid: Zxid,
-    /// The session of an ephemeral, or what [`ephemeral_type`] says.
+    /// The session of an ephemeral, or a special value described in [`ephemeral_type`].
     pub ephemeral_owner: i64,
     /// Changes of its data.
     pub version: i32,
-    /// Children created; unlike what clients see, deletions do not count. The next sequence number.
+    /// The number of children created, which is also the next sequence number. Unlike the cversion that clients see, it
+    /// excludes deletions.
     pub cversion: i32,
     /// Changes of its access control list.
     pub aversion: i32,
 }
 
-/// [`StatPersisted`] without the four bytes that align it.
+/// [`StatPersisted`] without its four bytes of padding.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(4))]
 pub(super) struct PackedStat {
@@ -75,13 +76,13 @@ pub struct Znode {
     pub(super) children: Children,
     pub(super) stat: PackedStat,
     marks: Marks,
-    /// CRC over path and data, which [`Znode::digest`] continues; unused where that is always zero.
+    /// The CRC of path and data, which [`Znode::digest`] continues. Unused if the znode is not part of the digest.
     prefix_crc: u32,
 }
 
 const _: () = assert!(size_of::<Znode>() <= 96);
 
-/// What a znode has of small things: the number of its list in the low bits, what it is by its owner, and whether it is digested.
+/// Bit fields: the ACL id in the low bits, the owner kind, and whether the znode is part of the digest.
 #[derive(Clone, Copy, Debug)]
 struct Marks(u32);
 
@@ -92,7 +93,7 @@ impl Marks {
     const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
-        // Of the open list's number, all ones, all ones are left.
+        // The open ACL's id is all ones, so masking it gives the reserved value.
         let digested = if is_digested { Self::IS_DIGESTED } else { 0 };
         Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | digested)
     }
@@ -144,7 +145,7 @@ impl Znode {
         self.data.as_deref()
     }
 
-    /// Its numbers as clients see them (`DataNode.copyStat`).
+    /// The stat as clients see it (`DataNode.copyStat`).
     pub fn stat(&self) -> Stat {
         let stat = &self.stat;
         let num_children = self.children.len() as i32;
@@ -154,7 +155,7 @@ impl Znode {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
-            // Clients count creations and deletions: there were as many deletions as creations whose child is gone.
+            // Clients see creations plus deletions, and deletions equal creations minus current children.
             cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
             aversion: stat.aversion,
             ephemeral_owner: self.owner().unwrap_or(SessionId::NONE),
@@ -164,12 +165,12 @@ impl Znode {
         }
     }
 
-    /// Its numbers as they are kept.
+    /// The stat in its stored form.
     pub fn persisted(&self) -> StatPersisted {
         self.stat.into()
     }
 
-    /// Its access control list, by number.
+    /// The id of its ACL.
     pub fn acl_id(&self) -> AclId {
         self.marks.acl()
     }
@@ -178,17 +179,17 @@ impl Znode {
         self.marks = Marks::new(acl, self.kind(), self.marks.is_digested());
     }
 
-    /// What it is by its owner.
+    /// Its type, derived from its owner.
     pub fn kind(&self) -> OwnerKind {
         self.marks.kind()
     }
 
-    /// Whether it lives and dies with a session.
+    /// Whether it is deleted when its session ends.
     pub fn is_ephemeral(&self) -> bool {
         self.kind() == OwnerKind::Ephemeral
     }
 
-    /// The session that it lives and dies with.
+    /// The session that owns it, if it is ephemeral.
     pub fn owner(&self) -> Option<SessionId> {
         self.is_ephemeral().then_some(SessionId(self.stat.ephemeral_owner))
     }
@@ -203,11 +204,10 @@ impl Znode {
         self.children.iter().map(Entry::key)
     }
 
-    /// Shows the names of its children to `visit`, in no particular order: for those who want them all.
+    /// Passes all child names to `visit`, in no particular order.
     ///
-    /// A name lies two steps from the map: in the child's path, which the parent's entry points to. Of very many children
-    /// neither is in a cache, and one name after the other would wait for memory twice. So some are taken together, and
-    /// each step is made for all of them, so that the processor waits for all of them at once.
+    /// Reading a name follows two pointers: to the parent's entry and then to the child's path. With very many children
+    /// both are cache misses. Each step is therefore done for a batch of children, so that the misses overlap.
     pub fn visit_children(&self, mut visit: impl FnMut(&str)) {
         const TOGETHER: usize = 32;
         let mut children = self.children.iter();
@@ -226,7 +226,7 @@ impl Znode {
         }
     }
 
-    /// Makes it fast to remove these children.
+    /// Prefetches these children for removal.
     pub(super) fn look_ahead(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
         self.children.look_ahead(&names.map(|name| ChildName::hash(name, seed)));
     }
@@ -240,9 +240,9 @@ impl Znode {
         self.data.as_ref().map_or(0, |data| data.len())
     }
 
-    /// What it adds to the tree's digest.
+    /// Its contribution to the tree's digest.
     pub(super) fn digest(&self) -> u64 {
-        // Not kept: to take it anew is a CRC of 60 bytes, and a change asks for it twice.
+        // Not cached: it is a CRC of only 60 bytes, computed twice per change.
         if self.marks.is_digested() { digest::node_digest(self.prefix_crc, &self.persisted()).into() } else { 0 }
     }
 
@@ -252,7 +252,7 @@ impl Znode {
         }
     }
 
-    /// Puts other data in; in place if it fits and no version shows the present.
+    /// Replaces the data, in place if the length is the same and no version shares the old data.
     pub(super) fn set_data(&mut self, data: Option<&[u8]>) {
         let in_place = match (self.data.as_mut().and_then(SharedBytes::get_mut), data) {
             (Some(present), Some(data)) if present.len() == data.len() => {
@@ -268,14 +268,14 @@ impl Znode {
     }
 }
 
-/// What of a tree's options a znode needs.
+/// The tree options that a znode needs.
 #[derive(Clone, Copy)]
 pub(super) struct NodeOptions {
     pub(super) digest_enabled: bool,
     pub(super) owners: OwnerOptions,
 }
 
-/// The parent of a path and the name within it. `None` for the root and for what is no path below an existing parent.
+/// Splits a path into parent and name. `None` for the root and for strings that cannot be a child's path.
 pub(super) fn split_path(path: &str) -> Option<(&str, &str)> {
     let slash = path.rfind('/')?;
     let (parent, name) = (&path[..slash], &path[slash + 1..]);
@@ -293,7 +293,7 @@ fn name_in(path: &str) -> &str {
     &path[slash + 1..]
 }
 
-/// The names of a znode's children. Most znodes have none, and keep one word for that.
+/// The names of a znode's children. Boxed, so that the common childless znode needs only one word.
 #[derive(Debug, Default)]
 pub(super) struct Children(Option<Box<Map<ChildName>>>);
 
@@ -327,7 +327,7 @@ impl DerefMut for Children {
 }
 
 impl Clone for Znode {
-    /// Only for the map, which puts the clone in the place of the original: the two have one map of children.
+    /// Only for use by the map, which replaces the original with the clone. Both share one child map.
     fn clone(&self) -> Self {
         Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
     }
@@ -352,7 +352,7 @@ impl Entry for Znode {
 
     fn touch(&self) -> usize {
         let data = self.data().unwrap_or_default();
-        // No sums: a version may be -1, or any other number.
+        // XOR instead of addition, which could overflow: a version may be -1 or any other number.
         let ends = data.first().into_iter().chain(data.last()).fold(0, |ends, byte| ends ^ usize::from(*byte));
         self.path.len() ^ ends ^ self.stat.version as usize ^ self.stat.czxid.0 as usize
     }
@@ -362,7 +362,7 @@ impl Entry for Znode {
     }
 }
 
-/// A parent's entry for a child: the end of the child's path.
+/// A parent's entry for a child. It holds the child's path, and its key is the last component.
 #[derive(Clone, Debug)]
 pub(super) struct ChildName(pub(super) SharedStr);
 
@@ -378,12 +378,12 @@ impl Entry for ChildName {
     }
 
     fn matches(&self, key: &str) -> bool {
-        // No name has a slash, so what ends with one and the name is that child, and the slash need not be looked for.
+        // Names contain no slash, so a suffix match after a slash is enough. This avoids searching for the last slash.
         self.0.strip_suffix(key).is_some_and(|parent| parent.ends_with('/'))
     }
 }
 
-/// A znode, named by its path: in the list of a session, of containers, of TTLs.
+/// A path in an index, such as a session's ephemerals, the containers or the TTL znodes.
 #[derive(Clone, Debug)]
 pub(super) struct Listed(pub(super) SharedStr);
 
@@ -411,7 +411,7 @@ pub(super) struct Owner {
 }
 
 impl Clone for Owner {
-    /// Only for the map, which puts the clone in the place of the original: the two have one map of paths.
+    /// Only for use by the map, which replaces the original with the clone. Both share one path map.
     fn clone(&self) -> Self {
         Self { session: self.session, paths: self.paths.share() }
     }

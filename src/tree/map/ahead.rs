@@ -1,21 +1,20 @@
-//! Lookups that are about to come, made ready together.
+//! Batched prefetching for upcoming lookups.
 //!
-//! In a tree that is larger than the caches nearly every step of a lookup waits for memory, a hundred nanoseconds each time, and the next
-//! step cannot begin before: branch by branch, the bucket, the entry, its path and its data. But what one lookup waits for does not depend
-//! on another. Taken together and level by level, a processor has the memory of all of them on its way at once; the lookups
-//! themselves find everything in the caches then.
+//! In a tree larger than the CPU caches, nearly every step of a lookup is a cache miss of about 100 ns. Each step
+//! depends on the previous one: branches, bucket, entry, path, data. Different lookups are independent, though.
+//! Advancing several of them level by level overlaps their misses, and the real lookups then hit the cache.
 
 use std::hint::black_box;
 
 use super::node::{Child, FANOUT, Leaf, Slot, digit, tag};
 use super::{Entry, Map};
 
-/// So many lookups are made ready together: about as many loads as a processor has under way at once.
+/// The number of lookups prefetched together: about as many loads as a CPU can have in flight.
 pub const AHEAD_MAX: usize = 16;
 
 impl<E: Entry> Map<E> {
-    /// Reads a little of all that [`Map::get`] will read for the keys with these hashes ([`Entry::hash`]), and of what lies behind the
-    /// entries ([`Entry::touch`]); of the first [`AHEAD_MAX`]. Changes nothing but how soon they are found.
+    /// Prefetches the nodes that [`Map::get`] will read for these hashes ([`Entry::hash`]) and the data that the
+    /// entries point to ([`Entry::touch`]). Uses only the first [`AHEAD_MAX`] hashes. Affects only performance.
     pub fn look_ahead(&self, hashes: &[u64]) {
         let hashes = &hashes[..hashes.len().min(AHEAD_MAX)];
         let mut slots = [(Slot::EMPTY, 0); AHEAD_MAX];
@@ -35,7 +34,7 @@ impl<E: Entry> Map<E> {
                 }
             }
         }
-        // Whoever looks for a leaf in a bucket has to know what is there before he can go on to the next bucket: so first their lengths.
+        // Searching a bucket stalls until it is loaded, so first load all buckets by reading their lengths.
         let mut seen = 0;
         for (slot, _) in &*slots {
             if let Child::Bucket(bucket) = slot.child() {
@@ -58,7 +57,7 @@ impl<E: Entry> Map<E> {
                 seen ^= unsafe { &(*leaf.cast::<Leaf<E>>().as_ptr()).entry }.touch();
             }
         }
-        // Or the compiler would see that nobody wants to know.
+        // Otherwise the compiler would remove the reads.
         black_box(seen);
     }
 }
@@ -100,7 +99,7 @@ mod tests {
     #[test]
     fn what_will_be_found_is_touched_once_and_nothing_else_is() {
         const SEED: u64 = 7;
-        // Miri, which checks the reading, takes hours for what the largest needs.
+        // Miri checks these reads, but would take hours for the largest size.
         let longest = if cfg!(miri) { 60 } else { 1000 };
         for len in [0_u64, 1, 2, 15, 16, 40, longest] {
             let mut heap = Heap::new(SEED);
@@ -109,7 +108,7 @@ mod tests {
             for (key, times) in (0..).zip(&times) {
                 map.insert(&mut heap, Touched { key, times: Arc::clone(times) });
             }
-            // Some that are there, some that are not, and more than are looked for.
+            // Both present and absent keys, and more than are prefetched.
             for first in 0..len + 3 {
                 let keys: Vec<u64> = (first..).step_by(3).take(AHEAD_MAX + 4).collect();
                 let hashes: Vec<u64> = keys.iter().map(|key| Touched::hash(key, SEED)).collect();

@@ -1,20 +1,21 @@
-//! Memory for paths and other short shared bytes: blocks without a header, which any thread may free.
+//! An allocator for paths and other short shared byte strings. Blocks have no header, and any thread may free them.
 //!
-//! A general allocator adds a word to each block and rounds to two: a third of what a short path takes. Here a block takes its own
-//! length in whole words. Each thread has free lists by length, and what it has too many of it puts aside for whoever needs it, as a
-//! *batch*: the writer makes blocks, but the last to let go of one may be a shard that told a client about it.
+//! A general allocator adds a word to each block and rounds up to two words, a third of the memory of a short path.
+//! Here a block is only rounded up to whole words. Each thread has a free list per size and moves its surplus to a
+//! global list as a *batch*. This is needed because the writer allocates blocks, but the last owner may be a shard that
+//! notified a client.
 //!
 //! ```text
-//!   a thread's          FREE[3] ─▶ o ─▶ o ─▶ o          short of them: takes all batches that are put aside
-//!                                                       too many:      puts its list aside as one more
+//!   per thread          FREE[3] ─▶ o ─▶ o ─▶ o          empty:    takes all global batches
+//!                                                       too long: becomes a global batch
 //!   everybody's   PUT_ASIDE[3] ─▶ o ─▶ o ─▶ o ...       one batch, and by its first block the next
 //!                                 ▼
 //!                                 o ─▶ o ─▶ o ...
 //! ```
 //!
-//! Without a lock: batches are only added one by one and taken all at once, so nobody relies on a head that another may have taken and put
-//! back. Memory stays with the process, as a tree's nodes do with the tree: for when it grows. What was a block of one length never
-//! becomes one of another, which is why only short ones are made here ([`LEN_MAX`]).
+//! The global lists are lock-free. Batches are pushed one at a time and taken all at once, which avoids the ABA
+//! problem. As with tree nodes, memory is kept for reuse and never returned to the system. A block never changes its
+//! size class, so only short blocks are allocated here ([`LEN_MAX`]).
 //!
 //! To let valgrind and the address sanitizer see each block, build with `--cfg zoo_map_unpooled`.
 
@@ -26,44 +27,45 @@ use std::sync::{Mutex, PoisonError};
 
 use super::pool::{HUGE_PAGE_LEN, chunk, system};
 
-/// Lengths go in steps of a word.
+/// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
-/// Longer blocks come from the system's allocator, which joins what is free. Data changes its length: a million znodes that grew word by
-/// word to half a kilobyte would leave 16 GB of outgrown blocks here, but 280 bytes each up to this length.
+/// Longer blocks come from the system allocator, which coalesces free memory. That matters when data grows: a million
+/// znodes growing word by word to 512 bytes would leave 16 GB of unused blocks here. With this limit they leave 280
+/// bytes each.
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
-/// One more for the tests, which no layout leads to.
+/// Tests get an extra class that no layout maps to.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
-/// The shortest holds what a free one needs.
+/// The smallest block must hold the free list links.
 const CLASS_MIN: usize = size_of::<Free>() / STEP;
-/// So many free blocks of a length a thread keeps for itself before it puts them aside.
+/// How many free blocks of one size a thread keeps before it moves them to the global list.
 const KEPT_MAX: u32 = 1024;
-/// Chunks grow with what a thread has taken between these.
+/// The minimum chunk size. Chunks grow with the thread's total allocation, up to a huge page.
 const CHUNK_LEN_MIN: usize = 16 << 10;
 
 /// A free block.
 struct Free {
-    /// The next of its batch.
+    /// The next block in the batch.
     next: *mut Self,
-    /// Of a batch's first: the first of the next batch.
+    /// In the first block of a batch: the first block of the next batch.
     next_batch: *mut Self,
 }
 
-/// Batches that a thread had too many of, by their blocks' length.
+/// The global lists of surplus batches, by size class.
 static PUT_ASIDE: [AtomicPtr<Free>; CLASSES] = [const { AtomicPtr::new(ptr::null_mut()) }; CLASSES];
 
-/// What threads that have ended left of their chunks.
+/// Unused chunk remainders of threads that have exited.
 static RESTS: Mutex<Vec<Rest>> = Mutex::new(Vec::new());
 
-/// Memory of a chunk that was never given out.
+/// The unallocated remainder of a chunk.
 struct Rest {
     start: *mut u8,
     len: usize,
 }
 
-// SAFETY: plain memory that belongs to whoever has the value.
+// SAFETY: the value exclusively owns this plain memory.
 unsafe impl Send for Rest {}
 
-/// A thread's own.
+/// Per-thread allocator state.
 struct Own {
     lists: [List; CLASSES],
     rest: Rest,
@@ -74,7 +76,7 @@ struct Own {
 struct List {
     first: *mut Free,
     len: u32,
-    /// Taken from those that were put aside, for when the list is empty.
+    /// Batches taken from the global list, used when this list is empty.
     batches: *mut Free,
 }
 
@@ -86,26 +88,26 @@ thread_local! {
     }) };
 }
 
-/// A block's length in steps; none if the system's allocator serves it.
+/// The size class (length in words). `None` if the system allocator serves the layout.
 #[inline(always)]
 fn class_of(layout: Layout) -> Option<usize> {
     (layout.size() <= LEN_MAX && layout.align() <= STEP).then(|| layout.size().div_ceil(STEP).max(CLASS_MIN))
 }
 
-/// Memory for a layout, which is not of size zero. To be given back with [`free`], by whichever thread.
+/// Allocates memory for a layout of non-zero size. Any thread may release it with [`free`].
 #[inline]
 pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
     let Some(class) = class_of(layout) else { return system(layout) };
-    // SAFETY: nothing in `allocate` calls back into this module, so that this thread's own is borrowed once.
+    // SAFETY: `allocate` is not reentrant, so the thread-local state is borrowed only once.
     let own = OWN.try_with(|own| unsafe { (*own.get()).allocate(class) });
-    // A thread that is about to end has nothing of its own any more. The block will be some other's.
+    // An exiting thread has no thread-local state. The block later joins another thread's free list.
     own.unwrap_or_else(|_| system(Layout::from_size_align(class * STEP, STEP).expect("a short block")))
 }
 
-/// Takes memory back.
+/// Releases a block.
 ///
 /// # Safety
-/// It came from [`allocate`] with this layout, and nobody uses it any more.
+/// The block came from [`allocate`] with this layout and is no longer used.
 #[inline]
 pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
     let Some(class) = class_of(layout) else {
@@ -113,10 +115,10 @@ pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
         return unsafe { dealloc(block.as_ptr(), layout) };
     };
     let block = block.cast::<Free>();
-    // SAFETY: as in `allocate`; the block has at least `CLASS_MIN` steps, is aligned to words, and is nobody's.
+    // SAFETY: as in `allocate`; the block has at least `CLASS_MIN` steps, is word-aligned, and is unused.
     let own = OWN.try_with(|own| unsafe { (*own.get()).free(block, class) });
     if own.is_err() {
-        // SAFETY: as above; alone it is a batch.
+        // SAFETY: as above; the block forms a batch of one.
         unsafe {
             block.write(Free { next: ptr::null_mut(), next_batch: ptr::null_mut() });
             put_aside(block, class);
@@ -129,24 +131,25 @@ impl Own {
     fn allocate(&mut self, class: usize) -> NonNull<u8> {
         let list = &mut self.lists[class];
         let Some(block) = NonNull::new(list.first) else { return self.allocate_slowly(class) };
-        // SAFETY: a block in a list is free, written by `free`, and this thread's.
+        // SAFETY: a listed block is free, was initialized by `free`, and belongs to this thread.
         list.first = unsafe { block.as_ref().next };
         list.len = list.len.saturating_sub(1);
         block.cast()
     }
 
-    /// With an empty list.
+    /// The slow path for an empty free list.
     #[cold]
     fn allocate_slowly(&mut self, class: usize) -> NonNull<u8> {
         let list = &mut self.lists[class];
         if list.batches.is_null() {
-            // Acquire: what was written to them when they were put aside is seen.
+            // Acquire pairs with the release in `put_aside`, so the writes to the blocks are visible.
             list.batches = PUT_ASIDE[class].swap(ptr::null_mut(), Ordering::Acquire);
         }
         if let Some(batch) = NonNull::new(list.batches) {
-            // SAFETY: the first of a batch that is this thread's since the swap; both its fields were written before.
+            // SAFETY: this thread has owned the batch since the swap, and both fields of its first block are
+            // initialized.
             let &Free { next, next_batch } = unsafe { batch.as_ref() };
-            // How many they are is not known, and hardly matters.
+            // The batch length is unknown, and an exact count is not needed.
             (list.first, list.len, list.batches) = (next, 0, next_batch);
             return batch.cast();
         }
@@ -161,13 +164,14 @@ impl Own {
         block
     }
 
-    /// What is left of the last chunk is too short for the block that is wanted, and is as good as any other of its length.
+    /// Starts a new chunk. The remainder of the old one is too short for the request and goes to the free list of its
+    /// size.
     fn add_chunk(&mut self) {
         let steps = self.rest.len / STEP;
         if let Some(rest) = NonNull::new(self.rest.start)
             && steps >= CLASS_MIN
         {
-            // SAFETY: so many steps, shorter than the longest block, and nobody's.
+            // SAFETY: the remainder is unused, `steps` steps long, and shorter than the longest block.
             unsafe { self.free(rest.cast(), steps) };
         }
         let left = RESTS.lock().unwrap_or_else(PoisonError::into_inner).pop();
@@ -179,35 +183,35 @@ impl Own {
     }
 
     /// # Safety
-    /// The block is `class` steps long, at least [`CLASS_MIN`], aligned to words, and nobody's.
+    /// The block is `class` steps long (at least [`CLASS_MIN`]), word-aligned, and unused.
     #[inline]
     unsafe fn free(&mut self, block: NonNull<Free>, class: usize) {
         let list = &mut self.lists[class];
         if list.len >= KEPT_MAX
             && let Some(first) = NonNull::new(list.first)
         {
-            // SAFETY: this thread's list, which it gives up.
+            // SAFETY: this thread owns the list and stops using it.
             unsafe { put_aside(first, class) };
             (list.first, list.len) = (ptr::null_mut(), 0);
         }
-        // SAFETY: nobody's, with room for it, by this function's contract.
+        // SAFETY: the block is unused and large enough, by this function's contract.
         unsafe { block.write(Free { next: list.first, next_batch: ptr::null_mut() }) };
         list.first = block.as_ptr();
         list.len += 1;
     }
 }
 
-/// Gives a batch to whoever needs it.
+/// Pushes a batch onto the global list.
 ///
 /// # Safety
-/// It is the first of a list of free blocks of this length that the caller owns, and uses no more.
+/// `batch` heads a list of free blocks of this class. The caller owns the list and must not use it afterwards.
 unsafe fn put_aside(batch: NonNull<Free>, class: usize) {
     let place = &PUT_ASIDE[class];
     let mut next_batch = place.load(Ordering::Relaxed);
     loop {
-        // SAFETY: the caller's until the exchange succeeds.
+        // SAFETY: the caller owns the batch until the exchange succeeds.
         unsafe { (*batch.as_ptr()).next_batch = next_batch };
-        // Release: for the one who takes them.
+        // Release publishes the blocks to the thread that takes them.
         match place.compare_exchange_weak(next_batch, batch.as_ptr(), Ordering::Release, Ordering::Relaxed) {
             Ok(_) => return,
             Err(now) => next_batch = now,
@@ -216,23 +220,23 @@ unsafe fn put_aside(batch: NonNull<Free>, class: usize) {
 }
 
 impl Drop for Own {
-    /// The thread ends: others go on with what it had.
+    /// Hands the exiting thread's free memory to other threads.
     fn drop(&mut self) {
         for (class, list) in self.lists.iter().enumerate() {
             if let Some(first) = NonNull::new(list.first) {
-                // SAFETY: this thread's, which gives it up.
+                // SAFETY: this thread owns the list and stops using it.
                 unsafe { put_aside(first, class) };
             }
             let mut batches = list.batches;
             while let Some(batch) = NonNull::new(batches) {
-                // SAFETY: as above; the next is read before the batch is another's.
+                // SAFETY: as above; the link is read before the batch is published.
                 unsafe {
                     batches = batch.as_ref().next_batch;
                     put_aside(batch, class);
                 }
             }
         }
-        // Long enough for whatever its next owner wants.
+        // Keep the remainder only if a block of any size fits in it.
         if self.rest.len >= CLASSES * STEP {
             let rest = Rest { start: self.rest.start, len: self.rest.len };
             RESTS.lock().unwrap_or_else(PoisonError::into_inner).push(rest);
@@ -248,10 +252,10 @@ mod tests {
 
     use super::*;
 
-    /// A block full of a mark, which must be there until it is given back.
+    /// A block filled with a marker byte that must stay intact until the block is freed.
     struct Marked(NonNull<u8>, Layout, u8);
 
-    // SAFETY: its memory is its own.
+    // SAFETY: it owns its memory.
     unsafe impl Send for Marked {}
 
     impl Marked {
@@ -267,7 +271,7 @@ mod tests {
     impl Drop for Marked {
         fn drop(&mut self) {
             let Self(block, layout, mark) = *self;
-            // SAFETY: this one's own, written in full, and not used again.
+            // SAFETY: the block is owned, fully initialized, and not used again.
             unsafe {
                 let bytes = NonNull::slice_from_raw_parts(block, layout.size()).as_ref();
                 assert!(bytes.iter().all(|&byte| byte == mark), "another block was written over this one");
@@ -322,7 +326,7 @@ mod tests {
         thread::spawn(move || {
             for address in given {
                 let block = NonNull::new(ptr::with_exposed_provenance_mut(address.get())).expect("an address");
-                // SAFETY: made with this length, and its maker has forgotten it.
+                // SAFETY: allocated with this class, and no longer used by the allocating thread.
                 OWN.with(|own| unsafe { (*own.get()).free(block, CLASS) });
             }
         })

@@ -1,12 +1,11 @@
-//! A map of many entries at once, for a tree that is loaded: nothing is looked for and nothing is copied.
+//! Bulk construction of a map when a tree is loaded, without lookups or copies.
 //!
-//! To insert a million entries one by one is to go down the trie a million times, each time to nodes that are in no cache, and
-//! to copy each bucket as it grows. Here the leaves are made as the entries come, one behind the other in memory; when all
-//! are there they are sorted by the order of the trie ([`rank`]), and each bucket and each branch is made once, in its right
-//! size, from what is then its own piece of one array.
+//! Inserting a million entries one by one descends the trie a million times through uncached nodes, and copies each
+//! bucket as it grows. Here leaves are allocated contiguously as entries arrive, then sorted in trie order ([`rank`]).
+//! Each bucket and branch is built once, at its final size, from a slice of the sorted array.
 //!
-//! [`Leaves`] have a heap of their own, so that any number of threads can make some, each by itself; with the map their nodes
-//! go over to the heap that will edit it. The map is the same whatever the order in which entries came.
+//! Each [`Leaves`] has its own heap, so any number of threads can work independently. The nodes of the finished map
+//! move to the heap that will edit it. The result does not depend on the order of the entries.
 
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -14,21 +13,21 @@ use std::ops::Range;
 use super::node::{Node, Slot, rank};
 use super::{Entry, Heap, Map};
 
-/// Entries that will be a map, or several.
+/// Entries collected for building one or more maps.
 pub struct Leaves<E: Entry> {
     heap: Heap,
-    /// The rank of each leaf's hash, and its slot; empty if a map has it already.
+    /// The rank of each leaf's hash, and its slot. The slot is empty once a map has taken the leaf.
     leaves: Vec<(u64, Slot)>,
     entries: PhantomData<E>,
 }
 
 // SAFETY: it owns its leaves, as a Vec of entries would, and entries are Send.
 unsafe impl<E: Entry> Send for Leaves<E> {}
-// SAFETY: a shared one gives nothing but its length.
+// SAFETY: a shared reference exposes only the length and the seed.
 unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
-    /// None, for maps of a heap with this seed that has not ended a version.
+    /// Creates an empty collection. The target heap must have this seed and must not have cut a version.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
@@ -38,49 +37,49 @@ impl<E: Entry> Leaves<E> {
         self.heap.seed()
     }
 
-    /// How many entries have come.
+    /// The number of entries added.
     pub fn len(&self) -> usize {
         self.leaves.len()
     }
 
-    /// Whether none has come.
+    /// Whether no entry has been added.
     pub fn is_empty(&self) -> bool {
         self.leaves.is_empty()
     }
 
-    /// Makes room for so many.
+    /// Reserves capacity for this many more entries.
     pub fn reserve(&mut self, entries: usize) {
         self.leaves.reserve(entries);
     }
 
-    /// Adds an entry, behind all that came before.
+    /// Appends an entry.
     pub fn push(&mut self, entry: E) {
         let hash = E::hash(entry.key(), self.heap.seed());
         let leaf = self.heap.new_leaf(entry, hash);
         self.leaves.push((rank(hash), leaf));
     }
 
-    /// Adds all of another's, behind those that came before.
+    /// Appends all entries of `other`.
     ///
     /// # Panics
-    /// If the two hash differently.
+    /// If the seeds differ.
     pub fn append(&mut self, mut other: Self) {
         self.heap.absorb(std::mem::replace(&mut other.heap, Heap::new(self.heap.seed())));
         self.leaves.append(&mut other.leaves);
     }
 
-    /// The map of all, which is `heap`'s.
+    /// Builds one map of all entries and moves its nodes to `heap`.
     ///
     /// # Errors
-    /// A copy of an entry whose key another has too.
+    /// If two entries have the same key. Returns a copy of one of them.
     ///
     /// # Panics
-    /// If `heap` hashes differently or has ended a version.
+    /// If `heap` has a different seed or has cut a version.
     pub fn into_map(mut self, heap: &mut Heap) -> Result<Map<E>, Box<E>> {
         self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
         for equal in self.leaves.chunk_by(|(one, _), (other, _)| one == other) {
             for (index, &(_, slot)) in equal.iter().enumerate().skip(1) {
-                // SAFETY: this one's own leaves, of `E`, which are alive until a map has them.
+                // SAFETY: `self` owns these leaves of `E` and keeps them alive until a map takes them.
                 let entry = unsafe { &slot.as_leaf::<E>().as_ref().entry };
                 // SAFETY: as above.
                 let mut before = equal[..index].iter().map(|(_, slot)| unsafe { &slot.as_leaf::<E>().as_ref().entry });
@@ -95,8 +94,8 @@ impl<E: Entry> Leaves<E> {
         Ok(Map { root, len: leaves.len(), entries: PhantomData })
     }
 
-    /// A map of the entries at these places, counted in the order in which they came, of which none has the key of another.
-    /// It is usable when [`Leaves::finish`] has handed its nodes over.
+    /// Builds a map of the entries in these index ranges (in insertion order). Their keys must be distinct. The map is
+    /// usable after [`Leaves::finish`] has moved its nodes.
     ///
     /// # Panics
     /// If one of them is in a map already.
@@ -113,10 +112,10 @@ impl<E: Entry> Leaves<E> {
         Map { root: self.heap.build(&scratch.0, 0), len: scratch.0.len(), entries: PhantomData }
     }
 
-    /// Hands the nodes of all maps that were taken over to the heap that will edit them, and drops entries that are in none.
+    /// Moves the nodes of all taken maps to the heap that will edit them, and drops the remaining entries.
     ///
     /// # Panics
-    /// If `heap` hashes differently or has ended a version.
+    /// If `heap` has a different seed or has cut a version.
     pub fn finish(mut self, heap: &mut Heap) {
         self.drop_leaves();
         heap.absorb(std::mem::replace(&mut self.heap, Heap::new(heap.seed())));
@@ -124,7 +123,7 @@ impl<E: Entry> Leaves<E> {
 
     fn drop_leaves(&mut self) {
         for (_, slot) in self.leaves.drain(..).filter(|(_, slot)| slot.weight() > 0) {
-            // SAFETY: its own leaf, of `E`, which is alive and in no map and no bag.
+            // SAFETY: `self` owns this leaf of `E`, which is alive and not in any map or bag.
             unsafe { self.heap.retire(Node::leaf(slot.as_leaf::<E>())) };
         }
     }
@@ -136,6 +135,6 @@ impl<E: Entry> Drop for Leaves<E> {
     }
 }
 
-/// Room for [`Leaves::take_map`] to work in, used again by the next.
+/// A reusable buffer for [`Leaves::take_map`].
 #[derive(Default)]
 pub struct Scratch(Vec<(u64, Slot)>);

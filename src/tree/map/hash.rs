@@ -1,20 +1,22 @@
-//! The hash of keys: short, keyed and the same on every run for one seed.
+//! A small keyed hash function for map keys, deterministic for a given seed.
 //!
-//! Clients choose paths, so a client that could predict collisions could grow one bucket without end. The hash is of
-//! the multiply-and-fold family (wyhash, foldhash): 16 bytes a step, two words masked, multiplied to 128 bits, and the
-//! halves folded. Its known weakness is a factor of zero, which makes the other factor vanish: an attacker who knows the
-//! mask of one word sends that very word. foldhash with a *fixed* state masks one word of each pair with a public
-//! constant; here both masks come from the secret seed, and the first also carries what was hashed so far.
+//! Clients choose paths, so a client that could predict collisions could grow one bucket without limit. The function is
+//! of the multiply-and-fold family (wyhash, foldhash). Each step masks two 8-byte words, multiplies them to 128 bits,
+//! and folds the halves.
+//!
+//! The family's known weakness is a zero factor, which erases the other factor. An attacker who knows a mask can send
+//! it as the word. foldhash with a *fixed* state masks one word of each pair with a public constant. Here both masks
+//! derive from the secret seed, and the first also includes the running state.
 
 /// Odd constants without structure (the first hexadecimal digits of the fraction of pi).
 const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_299f_31d1, 0x082e_fa98_ec4e_6c89];
 
-/// Hashes bytes under a seed; all 64 bits of the result are good.
+/// Hashes bytes with a seed. All 64 bits of the result are well mixed.
 ///
 /// The result depends on nothing but the arguments, so a replay walks its maps in the same order.
 #[inline]
 pub fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
-    // As `PrefixHasher` does it, with fewer instructions: every request hashes its path.
+    // Equivalent to `PrefixHasher` but takes fewer instructions, which matters because every request hashes its path.
     let mask = fold(seed ^ PI[1], PI[0]);
     let mut state = fold(seed ^ PI[3], PI[2]);
     let mut rest = bytes;
@@ -43,7 +45,7 @@ impl<'a> PrefixHasher<'a> {
         Self { rest: bytes, passed: 0, mask: fold(seed ^ PI[1], PI[0]), state: fold(seed ^ PI[3], PI[2]) }
     }
 
-    /// The hash of the first `end` bytes, which are no fewer than the last time.
+    /// The hash of the first `end` bytes. `end` must not decrease between calls.
     #[inline]
     pub fn hash_to(&mut self, end: usize) -> u64 {
         while end - self.passed > 16 {
@@ -55,7 +57,7 @@ impl<'a> PrefixHasher<'a> {
     }
 }
 
-/// The hash of `length` bytes, of which the last 16 or fewer are still to be hashed.
+/// Completes the hash of `length` bytes. `rest` holds the final 16 or fewer.
 #[inline(always)]
 fn finish(mut state: u64, mask: u64, rest: &[u8], length: usize) -> u64 {
     let n = rest.len();
@@ -123,7 +125,7 @@ mod tests {
         }
     }
 
-    /// Numbered names differ in a few low bits of a few bytes: the case that a weak hash spoils.
+    /// Numbered names differ in a few low bits of a few bytes, which a weak hash distributes badly.
     #[test]
     fn every_bit_of_numbered_paths_is_balanced() {
         const N: u32 = 20_000;

@@ -1,10 +1,12 @@
-//! Which versions live, and when a replaced node can be freed.
+//! Tracks live versions and frees replaced nodes when no version needs them.
 //!
-//! The writer alone owns the heap. A node is *created* at version `c` and *retired* at version `r`, when an edit
-//! replaces or removes it; so exactly the versions `c <= v < r` show it. Retired nodes wait in the bag of the newest live
-//! version before `r`. When a version's last pin is gone, its bag is emptied: a node that the next older live version also
-//! shows (`c <=` its number) moves to that version's bag, and any other is freed. (ZFS frees the blocks of deleted
-//! snapshots in this way and calls the bags dead lists.)
+//! Only the writer owns the heap. A node is *created* at version `c` and *retired* at version `r`, when an edit
+//! replaces or removes it. It is visible in exactly the versions `c <= v < r`. A retired node waits in the *bag*
+//! (garbage list) of the newest live version before `r`.
+//!
+//! When a version loses its last pin, its bag is emptied. A node that is also visible in the next older live version
+//! (`c <=` its number) moves to that version's bag. All other nodes are freed. ZFS frees the blocks of deleted
+//! snapshots the same way and calls the bags dead lists.
 //!
 //! ```text
 //!   versions      3 ............... 7 .... 8 .... 9     10 = current, being written
@@ -17,14 +19,14 @@
 //! Invariants:
 //! - a node in the bag of version `v` has `c <= v < r`, and no live version lies in `v < x < r`;
 //! - a node waits in at most one bag, and nothing reachable from a root of the current version waits in any;
-//! - so a snapshot that lives for long keeps the nodes of its own version and nothing of what came after;
-//! - and of these, it keeps only the parts that its reader has not given up ([`Pin::give_up`]). A node of another part leaves the bag as
-//!   if the version was dead.
+//! - a long-lived snapshot therefore retains only the nodes of its own version, not those of later ones;
+//! - of these, it retains only the parts that its reader has not released ([`Pin::give_up`]). A node in a released part
+//!   leaves the bag as if the version were dead.
 //!
-//! No locks: readers never write to the heap or the nodes. A reader's only traces are the pin's count, and its last one
-//! is released when a reader drops its pin and acquired by the writer in [`Heap::reclaim`] (`Arc::get_mut`): whatever the
-//! reader did with nodes happened before they are freed. What the writer did before a cut reaches a reader with the pin,
-//! through whatever hands the pin over.
+//! No locks are needed, because readers write only to the pin, never to the heap or the nodes. Dropping a pin
+//! decrements its count with release ordering, and [`Heap::reclaim`] reads it with acquire ordering (`Arc::get_mut`).
+//! All reads of a node therefore happen before it is freed. The mechanism that passes a pin to a reader also publishes
+//! the writes made before the cut.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -38,7 +40,7 @@ use super::pool::Pool;
 /// Emptied bags kept for the next versions, so that a cut for each write does not allocate.
 const SPARE_BAGS_MAX: usize = 16;
 
-/// Room for nodes that an emptied bag may keep. That of a snapshot's version had hundreds of thousands.
+/// The maximum capacity of a bag kept for reuse. A snapshot's bag can grow to hundreds of thousands of nodes.
 const SPARE_BAG_NODES_MAX: usize = 4096;
 
 /// The number of the first version that is cut.
@@ -56,9 +58,10 @@ impl Pin {
         self.0.version
     }
 
-    /// Gives up what a walk has passed: nobody reads it in this version from here on. See the module's rules.
+    /// Releases the parts that a walk has passed. They must not be read in this version again; see the module
+    /// documentation.
     pub fn give_up(&self, passed: Passed) {
-        // Release: what was read of it, was read before it is freed.
+        // Release: all reads of these parts happen before they are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
     }
 }
@@ -71,13 +74,13 @@ impl fmt::Debug for Pin {
 
 struct Pinned {
     version: u64,
-    /// The first part that somebody may still read.
+    /// The first part that may still be read.
     given_up: AtomicU8,
-    /// Held so that what the heap leaves behind is freed with the last pin.
+    /// Keeps the nodes of a dropped heap alive until the last pin is dropped.
     graveyard: Arc<Graveyard>,
 }
 
-/// Where a dropped heap leaves what pinned versions still show; freed when the last pin goes.
+/// Holds the nodes of pinned versions after the heap is dropped. Freed with the last pin.
 #[derive(Default)]
 struct Graveyard {
     left: OnceLock<(Vec<Node>, Pool)>,
@@ -89,8 +92,8 @@ impl Drop for Graveyard {
             return;
         };
         for node in left {
-            // SAFETY: every pin and the heap hold this graveyard, so all are gone: no version shows the node, and no
-            // other bag holds it. Its heap's pool came here with it.
+            // SAFETY: the heap and every pin hold this graveyard, so all of them are gone. The node is in no version
+            // and in no other bag. `pool` is the pool that allocated it.
             unsafe { node.free(&mut pool) };
         }
     }
@@ -99,20 +102,20 @@ impl Drop for Graveyard {
 /// A cut version.
 struct Version {
     number: u64,
-    /// None once nobody but the heap held it; the version then remains until its bag is empty.
+    /// `None` after all other pins were dropped. The version then remains until its bag is empty.
     pin: Option<Pin>,
     bag: Vec<Node>,
-    /// What of the bag was sorted by parts. Empty as long as none was given up.
+    /// Nodes from the bag, sorted by part. Empty until a part is released.
     parts: Vec<Vec<Node>>,
     /// The first part that may have nodes in `parts`.
     first_part: usize,
-    /// A rewind went behind it: it may still be read, but no rewind can lead to it.
+    /// The heap was rewound to an older version. This one can still be read but cannot be a rewind target.
     abandoned: bool,
 }
 
 impl Version {
-    /// Takes a retired node that nobody needs in this version, if there is one. While the version lives, it sorts by parts what it meets on
-    /// its way, and counts that in `budget`.
+    /// Takes a retired node that this version no longer needs, if any. While the version is live, skipped nodes are
+    /// sorted into `parts` and charged to `budget`.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -135,14 +138,14 @@ impl Version {
         self.take_before(usize::from(given_up.0))
     }
 
-    /// Takes a node of the parts before this one.
+    /// Takes a node from any part before `part`.
     fn take_before(&mut self, part: usize) -> Option<Node> {
         while self.first_part < part.min(self.parts.len()) {
             let node = self.parts[self.first_part].pop();
             if node.is_some() {
                 return node;
             }
-            // What comes later into the bag and belongs to a part that was given up is not sorted into it.
+            // This list is not used again: later nodes of a released part are taken directly from the bag.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -154,14 +157,14 @@ impl Version {
     }
 }
 
-/// What the heap holds.
+/// Memory usage of a heap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeapStats {
-    /// Versions that are pinned, as far as the last reclaim saw.
+    /// Pinned versions, as of the last reclaim.
     pub live_versions: usize,
-    /// Nodes that only older versions show.
+    /// Nodes that are visible only in older versions.
     pub retired_nodes: usize,
-    /// Bytes of those nodes, without what their entries point to and the allocator's own.
+    /// Bytes of retired nodes, excluding allocator overhead and the data that entries point to.
     pub retired_bytes: usize,
     /// All nodes, the retired ones included.
     pub nodes: usize,
@@ -169,10 +172,11 @@ pub struct HeapStats {
     pub bytes: usize,
 }
 
-/// The single writer's side of all maps that are versioned together: the seed of their hash, the current version's
-/// number, the live versions, and the retired nodes.
+/// The writer's state for all maps that are versioned together: hash seed, current version number, live versions and
+/// retired nodes.
 ///
-/// Dropping it leaks what is reachable from a current root: [`Map::clear`](super::Map::clear) the maps first. What pinned versions still show is freed with the last pin.
+/// Dropping the heap leaks all nodes reachable from a current root, so call [`Map::clear`](super::Map::clear) first.
+/// The nodes of pinned versions are freed with the last pin.
 pub struct Heap {
     seed: u64,
     current: u64,
@@ -203,8 +207,8 @@ impl Heap {
         self.seed
     }
 
-    /// Ends the current version. What is reachable from its roots stays unchanged until the pin is dropped everywhere;
-    /// later edits copy what they touch.
+    /// Ends the current version. Nodes reachable from its roots stay unchanged until all clones of the pin are dropped.
+    /// Later edits copy the nodes they change.
     pub fn cut(&mut self) -> Pin {
         let (given_up, graveyard) = (AtomicU8::new(Part::FIRST.0), Arc::clone(&self.graveyard));
         let pin = Pin(Arc::new(Pinned { version: self.current, given_up, graveyard }));
@@ -226,7 +230,8 @@ impl Heap {
         self.reclaim_some(usize::MAX);
     }
 
-    /// Frees nodes that no live version needs, looking at `nodes_max` retired nodes at most; true if none is left over.
+    /// Frees nodes that no live version needs, examining at most `nodes_max` retired nodes. Returns true if no work
+    /// remains.
     pub fn reclaim_some(&mut self, nodes_max: usize) -> bool {
         for version in &mut self.versions {
             if version.pin.as_mut().is_some_and(|pin| Arc::get_mut(&mut pin.0).is_some()) {
@@ -245,8 +250,8 @@ impl Heap {
                     Some(older) if node.version() <= self.versions[older].number => {
                         self.versions[older].bag.push(node);
                     }
-                    // SAFETY: by the invariant of bags no live version newer than this one shows the node; nobody reads it in this one;
-                    // and the next older live one, if any, is older than the node; and it was in this bag only.
+                    // SAFETY: by the bag invariant, the node is in no newer live version. It is no longer read in this
+                    // version. The next older live version, if any, predates it. No other bag holds it.
                     _ => unsafe { self.free_retired(node) },
                 }
             }
@@ -268,13 +273,13 @@ impl Heap {
         true
     }
 
-    /// Makes a pinned version the newest again: what was retired since is alive again. Each map must be led back too,
-    /// with [`Map::rewind`](super::Map::rewind), before its next edit; that frees what was created since.
+    /// Rolls back to a pinned version and revives the nodes retired since then. Each map must also be rolled back with
+    /// [`Map::rewind`](super::Map::rewind) before its next edit, which frees the newer nodes.
     ///
     /// Newer versions that are still pinned stay readable until they are dropped.
     ///
     /// # Panics
-    /// If the version is not one that the current one descends from.
+    /// If the version is not an ancestor of the current one.
     pub fn rewind(&mut self, to: &Pin) {
         assert!(Arc::ptr_eq(&to.0.graveyard, &self.graveyard), "rewind to a version of another heap");
         let to = to.version();
@@ -283,8 +288,8 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // A node here was retired after `to`: had it been at `to` or before, its bag would be that of a version
-            // before `to`. So it belongs to `to` again exactly if it had been created by then.
+            // These nodes were retired after `to`, or they would be in an older version's bag. So a node is part of
+            // `to` if and only if it was created at or before `to`.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {
@@ -300,10 +305,10 @@ impl Heap {
         }
     }
 
-    /// Takes over another heap's nodes, for maps that were built beside this heap's and are its own from here on.
+    /// Takes ownership of another heap's nodes, for maps that were built separately.
     ///
     /// # Panics
-    /// If they hash differently, or one of them has ended a version: the other's would mean something else.
+    /// If the seeds differ, or either heap has cut a version: their version numbers would not be comparable.
     pub(super) fn absorb(&mut self, mut other: Self) {
         assert!(self.seed == other.seed, "the other heap's maps hash with another seed");
         let is_uncut = |heap: &Self| heap.versions.is_empty() && heap.current == FIRST_VERSION;
@@ -314,18 +319,18 @@ impl Heap {
         self.stats.bytes += bytes;
     }
 
-    /// What the heap holds.
+    /// The current memory usage.
     pub fn stats(&self) -> HeapStats {
         self.stats
     }
 
-    /// The version being written: its nodes are the writer's own.
+    /// The version being written. Only the writer can access its nodes.
     #[inline(always)]
     pub(super) fn current(&self) -> u64 {
         self.current
     }
 
-    /// Where nodes of the current version come from; [`Heap::count_new`] each.
+    /// The allocator for new nodes. Call [`Heap::count_new`] for each one.
     #[inline(always)]
     pub(super) fn pool(&mut self) -> &mut Pool {
         &mut self.pool
@@ -336,8 +341,8 @@ impl Heap {
         self.stats.bytes += node.size();
     }
 
-    /// Takes a node that the current version no longer shows: frees it now if no live version shows it, else when the
-    /// last one is dropped.
+    /// Retires a node that was removed from the current version. It is freed now if no live version contains it,
+    /// otherwise after the last such version is dropped.
     ///
     /// # Safety
     /// The node is alive, no bag holds it, and no root of the current version reaches it any more.
@@ -351,7 +356,7 @@ impl Heap {
                 self.stats.retired_bytes += node.size();
                 newest.bag.push(node);
             }
-            // SAFETY: created after every live version, so none shows it, and the current one shows it no more.
+            // SAFETY: the node is newer than every live version and is no longer in the current one.
             _ => unsafe { self.free(node) },
         }
     }
@@ -395,6 +400,6 @@ impl Drop for Heap {
             pool.leak();
         }
         assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");
-        // The heap's own pins and its hold on the graveyard go next; the last holder anywhere frees what is left.
+        // The heap's pins and graveyard reference are dropped next. The last holder frees the remaining nodes.
     }
 }

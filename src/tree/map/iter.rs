@@ -1,8 +1,7 @@
-//! Walking a map, in one go or in slices.
+//! Resumable iteration over a map.
 //!
-//! The order is that of the trie: no meaning, but the same each time for one map. So a position is just the index taken
-//! at each level, holds no pointer, and a walk can be put down and taken up again later, as a snapshot does between
-//! batches of the log.
+//! Iteration follows trie order, which is arbitrary but stable for a given map. A position is just the index at each
+//! level and holds no pointer. A walk can therefore pause and resume, as a snapshot does between log batches.
 
 use std::marker::PhantomData;
 
@@ -13,8 +12,7 @@ use super::{Entry, Map};
 /// The root's own slot, the branches, and a bucket.
 const FRAMES_MAX: usize = 1 + DEPTH_MAX + 1;
 
-/// A position in a map, between two entries. Means the same place in the same version only; in any other map it is some
-/// place.
+/// A position between two entries of a map. With any other map or version it refers to an arbitrary position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     next: [u32; FRAMES_MAX],
@@ -51,13 +49,13 @@ impl<'a, E: Entry> Iter<'a, E> {
     pub(super) fn from(map: &'a Map<E>, cursor: &Cursor) -> Self {
         let mut iter = Self::new(map);
         if cursor.depth == 0 {
-            // The walk had come to its end.
+            // The walk had already finished.
             iter.depth = 0;
         }
         for depth in 0..cursor.depth {
             if depth > 0 {
                 let above = iter.frames[depth - 1];
-                // The frame above has gone past the child that this one is in.
+                // The parent frame has already advanced past the child that this frame visits.
                 let child = above.next.checked_sub(1).and_then(|index| above.slots.get(index));
                 if !child.is_some_and(|&child| iter.enter(child)) {
                     break;
@@ -69,7 +67,7 @@ impl<'a, E: Entry> Iter<'a, E> {
         iter
     }
 
-    /// Where the walk stands, for [`Map::iter_from`].
+    /// The current position, for [`Map::iter_from`].
     pub fn cursor(&self) -> Cursor {
         let mut next = [0; FRAMES_MAX];
         for (next, frame) in next.iter_mut().zip(&self.frames[..self.depth]) {
@@ -78,15 +76,15 @@ impl<'a, E: Entry> Iter<'a, E> {
         Cursor { next, depth: self.depth }
     }
 
-    /// What neither this walk nor one that goes on from its cursor reads any more.
+    /// The parts that this walk will not read again, even if resumed from its cursor.
     pub fn passed(&self) -> Passed {
         Passed(self.part())
     }
 
-    /// The part that the walk stands in.
+    /// The part that contains the current position.
     fn part(&self) -> Part {
         let [root, first, second] = [0, 1, 2].map(|depth| self.frames[..self.depth].get(depth));
-        // The child that the walk is in, if it is a branch: a bucket's leaves are in no order.
+        // The index of the current child, if it is a branch. A bucket's leaves are unordered.
         let branch = |frame: &Frame<'_>| {
             let at = frame.next.checked_sub(1)?;
             matches!(frame.slots[at].child(), Child::Branch(_)).then_some(at)
@@ -110,7 +108,7 @@ impl<'a, E: Entry> Iter<'a, E> {
     /// Goes down into a branch or a bucket; false for anything else.
     fn enter(&mut self, slot: Slot) -> bool {
         match slot.child() {
-            // SAFETY: reachable from the root of a map that is borrowed for 'a, so alive and constant as long.
+            // SAFETY: reachable from the root of a map borrowed for 'a, so alive and immutable for 'a.
             Child::Branch(branch) => self.push(unsafe { &branch.as_ref().slots }),
             // SAFETY: as above.
             Child::Bucket(bucket) => self.push(unsafe { bucket.slots() }),
@@ -132,8 +130,8 @@ impl<'a, E: Entry> Iterator for Iter<'a, E> {
             };
             frame.next += 1;
             if let Child::Leaf(_) = slot.child() {
-                // SAFETY: a leaf of this map, hence of `E`; reachable from the root of a map that is borrowed for 'a,
-                // so alive and constant as long.
+                // SAFETY: leaves of this map hold an `E`. The leaf is reachable from the root of a map borrowed for 'a,
+                // so it is alive and immutable for 'a.
                 return Some(unsafe { &(*slot.as_leaf::<E>().as_ptr()).entry });
             }
             self.enter(slot);

@@ -1,9 +1,10 @@
 //! The versioned map: one writer, many immutable versions that share structure.
 //!
-//! A [`Map`] is a hash trie: branches of 16, and at their ends buckets of a few leaves (`node` has the layout).
-//! An edit copies the nodes from the root to the place it changes, about five at a million entries, and leaves the old ones to the
-//! versions that show them. A node bears the number of the version that made it; nodes of the current version are
-//! the writer's own and are changed in place, so a batch of edits copies each node once.
+//! A [`Map`] is a hash trie with 16-way branches that end in small buckets of leaves (see `node` for the layout). An
+//! edit copies the nodes on the path from the root, about five at a million entries. Older versions keep the originals.
+//!
+//! Each node records the version that created it. Nodes of the current version are *writer-owned*: no reader can see
+//! them, so they are modified in place. A batch of edits therefore copies each node at most once.
 //!
 //! ```text
 //!            version 7 (pinned)      current = 8
@@ -14,22 +15,22 @@
 //!                  x   y             (x)--'    y'    x and a belong to both
 //! ```
 //!
-//! There is no reference count in a node. Because there is one writer and versions are ordered, a node is visible in
-//! one interval of versions, from its creation to its retirement, and [`Heap`] knows when no live version lies in it
-//! any more: its page has the protocol and why it needs no locks.
+//! Nodes have no reference count. With one writer and ordered versions, a node is visible in one interval of versions,
+//! from its creation to its retirement. [`Heap`] detects when that interval contains no live version. The `heap` module
+//! describes the protocol and why it needs no locks.
 //!
-//! A map of many entries that are all known is not edited into being but built at once: see [`Leaves`].
+//! [`Leaves`] builds a large map in bulk when all entries are known in advance.
 //!
-//! What entries share with others than the map, paths and data, is in small blocks with a count of their owners (`shared`); the shortest
-//! have an allocator of their own (`blocks`).
+//! Paths and data are also used outside the map, so they live in reference-counted blocks (`shared`). The shortest
+//! blocks have their own allocator (`blocks`).
 //!
-//! **What the tree must keep** (the compiler does not see it):
-//! - A handle that another version reads (`Map::share`) is used only as long as a [`Pin`] of that version is held.
-//! - After a root was shared for a version, [`Heap::cut`] comes before the next edit.
-//! - All maps edited with a heap are edited with that heap only.
-//! - What a reader gives up of a version ([`Pin::give_up`]) nobody reads any more.
-//! - Within a version a map has one owner: of an entry that was cloned with its nested maps, only one copy lives on.
-//!   [`Map::get_mut`] does this; do not clone an entry with nested maps to insert it again.
+//! **Rules that the tree must follow** (the compiler does not check them):
+//! - Use a version's handle (`Map::share`) only while holding a [`Pin`] of that version.
+//! - After sharing a root for a version, call [`Heap::cut`] before the next edit.
+//! - Always edit a map with the same heap.
+//! - Never read the parts of a version that were released with [`Pin::give_up`].
+//! - Within a version a map has one owner: if an entry is cloned with its nested maps, only one copy may remain.
+//!   [`Map::get_mut`] ensures this. Do not clone an entry with nested maps and insert it again.
 
 mod ahead;
 mod blocks;
@@ -60,12 +61,12 @@ use part::Part;
 pub use part::Passed;
 pub use shared::{SharedBytes, SharedStr};
 
-/// What a map holds: a value that carries its key.
+/// A map entry: a value that contains its key.
 pub trait Entry: Clone + Send + Sync + 'static {
-    /// What entries are found by.
+    /// The lookup key.
     type Key: ?Sized;
 
-    /// Whether a reader can give up parts of a map of these (see `part`). Only for entries of maps that lie in no other map's entries.
+    /// Whether a reader can release parts of the map early (see `part`). Must be false for entries of nested maps.
     const HAS_PARTS: bool = false;
 
     /// The entry's key, which never changes while the entry is in a map.
@@ -77,13 +78,13 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// Whether this entry's key is `key`.
     fn matches(&self, key: &Self::Key) -> bool;
 
-    /// Reads a little of what lies behind its pointers and in its own farther parts, for [`Map::look_ahead`]. What it returns has no
-    /// meaning, but depends on all that was read: or the compiler would leave the reading out.
+    /// Touches the entry's later fields and the data it points to, for [`Map::look_ahead`]. The result is meaningless
+    /// but must depend on every read, or the compiler would remove them.
     fn touch(&self) -> usize {
         0
     }
 
-    /// Shows all maps inside this entry to `visit`; an entry with maps that it does not show leaks them.
+    /// Passes all maps nested in this entry to `visit`. Omitted maps are leaked.
     fn nested(&self, visit: &mut Nested<'_>) {
         let _ = visit;
     }
@@ -98,8 +99,8 @@ pub struct Map<E> {
 
 const _: () = assert!(size_of::<Map<u8>>() == 16);
 
-// SAFETY: a map gives shared access to entries, which are Send and Sync, and its nodes are constant while shared; whoever
-// edits one has it exclusively, together with the heap.
+// SAFETY: a map gives shared access to entries, which are Send and Sync. Its nodes are immutable while shared. Editing
+// requires exclusive access to both the map and the heap.
 unsafe impl<E: Entry> Send for Map<E> {}
 // SAFETY: as above.
 unsafe impl<E: Entry> Sync for Map<E> {}
@@ -116,19 +117,19 @@ impl<E> std::fmt::Debug for Map<E> {
     }
 }
 
-/// The bucket that a leaf is in, and its index there; none if a branch or the root shows the leaf itself.
+/// A leaf's bucket and its index there. `None` if a branch or the root points directly to the leaf.
 type InBucket = Option<(Bucket, usize)>;
 
 /// Where a key is, or would be.
 enum Place<E> {
-    /// Its leaf belongs to the current version, hence also all nodes on the way to it: the writer's own.
+    /// The leaf is writer-owned, and so are all nodes on the path to it.
     Own(NonNull<Leaf<E>>, InBucket),
-    /// Its leaf may be shown by older versions.
+    /// The leaf may be visible in older versions.
     Shared(NonNull<Leaf<E>>, InBucket),
     Empty,
-    /// Another key's leaf is where it would be.
+    /// Another key's leaf occupies the slot.
     OtherLeaf(Slot),
-    /// The bucket where it would be does not have it.
+    /// The slot holds a bucket that does not contain the key.
     OtherBucket(Bucket),
 }
 
@@ -154,7 +155,7 @@ impl<E: Entry> Map<E> {
         self.get_hashed(E::hash(key, heap_seed), key)
     }
 
-    /// The same, for a key whose [`Entry::hash`] is known.
+    /// Like `get`, for a key whose [`Entry::hash`] is known.
     #[inline]
     pub fn get_hashed(&self, hash: u64, key: &E::Key) -> Option<&E> {
         let mut slot = self.root;
@@ -190,7 +191,7 @@ impl<E: Entry> Map<E> {
         Iter::new(self)
     }
 
-    /// The entries behind a position that [`Iter::cursor`] gave for this very version of the map.
+    /// The entries after a position that [`Iter::cursor`] returned for this version of the map.
     pub fn iter_from(&self, cursor: &Cursor) -> Iter<'_, E> {
         Iter::from(self, cursor)
     }
@@ -201,16 +202,16 @@ impl<E: Entry> Map<E> {
         Self { root: self.root, len: self.len, entries: PhantomData }
     }
 
-    /// Adds an entry, or puts it in the place of the one with its key: then true.
+    /// Inserts an entry. Returns true if it replaced an entry with the same key.
     ///
     /// # Panics
-    /// If it would replace an entry that has entries in nested maps, which one must edit with [`Map::get_mut`] instead.
+    /// If it would replace an entry with non-empty nested maps. Use [`Map::get_mut`] for those.
     pub fn insert(&mut self, heap: &mut Heap, entry: E) -> bool {
         let hash = E::hash(entry.key(), heap.seed());
         let mut trail = Trail::new();
         match self.find(heap.current(), &mut trail, hash, entry.key()) {
             Place::Own(leaf, _) => {
-                // SAFETY: the writer's own leaf, and this map is borrowed exclusively.
+                // SAFETY: the leaf is writer-owned, and this map is borrowed exclusively.
                 let old = unsafe { &mut (*leaf.as_ptr()).entry };
                 refuse_nested(old);
                 *old = entry;
@@ -219,7 +220,7 @@ impl<E: Entry> Map<E> {
             Place::Shared(leaf, place) => {
                 // SAFETY: in this map, so alive.
                 refuse_nested(unsafe { &leaf.as_ref().entry });
-                // SAFETY: in this map, where the new entry's leaf takes its only place.
+                // SAFETY: the leaf is in this map, and the new leaf replaces the only reference to it.
                 unsafe { self.replace(heap, trail, leaf, place, entry, hash) };
                 return true;
             }
@@ -243,7 +244,7 @@ impl<E: Entry> Map<E> {
         false
     }
 
-    /// Removes the entry of a key, with all that is in its nested maps; true if there was one.
+    /// Removes an entry and the contents of its nested maps. Returns true if the key was present.
     pub fn remove(&mut self, heap: &mut Heap, key: &E::Key) -> bool {
         let hash = E::hash(key, heap.seed());
         let mut trail = Trail::new();
@@ -251,11 +252,11 @@ impl<E: Entry> Map<E> {
         else {
             return false;
         };
-        // SAFETY: in this map, so alive and in no bag; its only place is emptied in the next step.
+        // SAFETY: the leaf is in this map, so alive and in no bag. The next step removes the only reference to it.
         unsafe { retire_leaf(heap, leaf, 0, part_of::<E>(hash)) };
         let less = match place {
             None => Slot::EMPTY,
-            // SAFETY: in this map, where the result takes its only place in the next step.
+            // SAFETY: the bucket is in this map, and the next step replaces the only reference to it with the result.
             Some((bucket, index)) => unsafe { heap.without(bucket, index, trail.part::<E>()) },
         };
         self.put_less(heap, trail, less);
@@ -263,8 +264,8 @@ impl<E: Entry> Map<E> {
         true
     }
 
-    /// The entry of a key, to change it in the current version: if an older version shows it, a clone takes its place
-    /// first.
+    /// Mutable access to an entry in the current version. An entry from an older version is first replaced with a
+    /// clone.
     ///
     /// The key must stay the same.
     pub fn get_mut(&mut self, heap: &mut Heap, key: &E::Key) -> Option<&mut E> {
@@ -275,33 +276,33 @@ impl<E: Entry> Map<E> {
             Place::Shared(leaf, place) => {
                 // SAFETY: in this map, so alive.
                 let clone = unsafe { leaf.as_ref() }.entry.clone();
-                // SAFETY: in this map, where the clone's leaf takes its only place. The clone shares the nested maps, so
-                // they are not retired.
+                // SAFETY: the leaf is in this map, and the clone's leaf replaces the only reference to it. The clone
+                // shares the nested maps, so they are not retired.
                 unsafe { self.replace(heap, trail, leaf, place, clone, hash) }
             }
             Place::Empty | Place::OtherLeaf(_) | Place::OtherBucket(_) => return None,
         };
-        // SAFETY: the writer's own leaf, and this map stays borrowed exclusively with the result.
+        // SAFETY: the leaf is writer-owned, and the result keeps this map borrowed exclusively.
         Some(unsafe { &mut (*leaf.as_ptr()).entry })
     }
 
-    /// Removes all entries, with all that is in their nested maps. Versions that show them keep them.
+    /// Removes all entries and the contents of their nested maps. Older versions are not affected.
     pub fn clear(&mut self, heap: &mut Heap) {
-        // SAFETY: the root is overwritten right after, and only it shows these nodes in this version.
+        // SAFETY: in this version only the root reaches these nodes, and it is overwritten next.
         unsafe { retire_newer::<E>(heap, self.root, 0) };
         *self = Self::new();
     }
 
-    /// Makes this map what it was in the version `to`, where its handle was `was`; goes with [`Heap::rewind`]. Costs as
-    /// much as what was created since.
+    /// Rolls this map back to version `to`, in which its handle was `was`. Use it together with [`Heap::rewind`]. The
+    /// cost is proportional to the nodes created since.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
-        // SAFETY: what is newer than `to` is not reachable from `was`, which takes this root's place right after, and
-        // only this root shows it in this version.
+        // SAFETY: in this version only this root reaches the nodes newer than `to`. `was` replaces the root next and
+        // cannot reach them.
         unsafe { retire_newer::<E>(heap, self.root, to.version()) };
         *self = was.share();
     }
 
-    /// Goes down to where `key` is or would be; leaves the branches on the way in `trail`.
+    /// Descends to the position of `key` and records the visited branches in `trail`.
     fn find(&self, current: u64, trail: &mut Trail, hash: u64, key: &E::Key) -> Place<E> {
         let mut slot = self.root;
         let (leaf, place) = loop {
@@ -335,10 +336,10 @@ impl<E: Entry> Map<E> {
         if own { Place::Own(leaf, place) } else { Place::Shared(leaf, place) }
     }
 
-    /// Retires a leaf, without what is nested in it, and puts a new one in its place, which it returns.
+    /// Replaces a leaf and returns the new one. Retires the old leaf but not its nested maps.
     ///
     /// # Safety
-    /// The leaf is shared, and in this map where the trail and `place` say.
+    /// The leaf is shared, and `trail` and `place` give its position in this map.
     unsafe fn replace(
         &mut self,
         heap: &mut Heap,
@@ -349,8 +350,8 @@ impl<E: Entry> Map<E> {
         hash: u64,
     ) -> NonNull<Leaf<E>> {
         let new = heap.new_leaf(entry, hash);
-        // SAFETY: alive, as they are in this map, and retired as they lose their only place in it; a bucket is written
-        // only if it is the writer's own.
+        // SAFETY: the nodes are in this map, so alive. Each is retired as its only reference is replaced. A bucket is
+        // written only if it is writer-owned.
         unsafe {
             heap.retire(Node::leaf(leaf).in_part(part_of::<E>(hash)));
             match place {
@@ -367,11 +368,11 @@ impl<E: Entry> Map<E> {
         }
     }
 
-    /// Puts `new` where the trail ends: copies branches from there up to the first that is the writer's own.
+    /// Stores `new` at the end of the trail. Copies branches upwards until it reaches a writer-owned one.
     fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
-            // SAFETY: on the way from this map's root, so alive; written only if of the current version, hence the
-            // writer's own; else retired, as its only parent gets the copy in the next round.
+            // SAFETY: the branch is reachable from this map's root, so alive. It is written only if it is writer-owned.
+            // Otherwise it is retired, and its only parent gets the copy in the next iteration.
             unsafe {
                 if branch.as_ref().version == heap.current() {
                     (*branch.as_ptr()).slots[index] = new;
@@ -389,7 +390,7 @@ impl<E: Entry> Map<E> {
     /// As [`Map::put`], after a removal: also joins branches that have become small into buckets.
     fn put_less(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
-            // SAFETY: as in `put`; a branch that is joined goes, and its leaves move to the bucket that replaces it.
+            // SAFETY: as in `put`; a joined branch is retired, and its leaves move to the bucket that replaces it.
             unsafe {
                 let own = branch.as_ref().version == heap.current();
                 let mut slots = branch.as_ref().slots;
@@ -415,8 +416,8 @@ impl<E: Entry> Map<E> {
     /// # Safety
     /// The trail leads to the bucket.
     unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: Trail, bucket: Bucket, new: Slot, hash: u64) {
-        // SAFETY: alive, as it is in this map; written only if the writer's own, else what takes its only place has
-        // its leaves.
+        // SAFETY: the bucket is in this map, so alive. It is written only if it is writer-owned. Otherwise its leaves
+        // move to the node that replaces the only reference to it.
         unsafe {
             let len = bucket.len();
             let own = bucket.version() == heap.current();
@@ -443,7 +444,7 @@ impl<E: Entry> Map<E> {
     }
 }
 
-/// Making nodes, which belong to the current version.
+/// Node constructors. New nodes belong to the current version.
 impl Heap {
     fn new_leaf<E: Entry>(&mut self, entry: E, hash: u64) -> Slot {
         let version = self.current();
@@ -464,19 +465,19 @@ impl Heap {
         let version = self.current();
         let bucket = Bucket::allocate(self.pool(), version, cap);
         for &slot in slots {
-            // SAFETY: just made with room for them.
+            // SAFETY: the bucket was just allocated with enough capacity.
             unsafe { bucket.push(slot) };
         }
         self.count_new(Node::bucket(bucket));
         bucket
     }
 
-    /// What remains of a bucket of two or more, in `part`, without the leaf at `index`.
+    /// Removes the leaf at `index` from a bucket of two or more leaves in `part`. Returns the replacement slot.
     ///
     /// # Safety
     /// The bucket is alive and in a map of the writer, where the result takes its place.
     unsafe fn without(&mut self, bucket: Bucket, index: usize, part: Part) -> Slot {
-        // SAFETY: alive, by this function's contract; written only if the writer's own.
+        // SAFETY: alive, by this function's contract; written only if writer-owned.
         unsafe {
             let slots = bucket.slots();
             if slots.len() == 2 {
@@ -497,7 +498,7 @@ impl Heap {
         }
     }
 
-    /// One slot for leaves in the order of their ranks, which agree in all digits above `depth`.
+    /// Builds a subtree from leaves that are sorted by rank and share their first `depth` digits.
     fn build(&mut self, leaves: &[(u64, Slot)], depth: usize) -> Slot {
         match leaves {
             [] => return Slot::EMPTY,
@@ -506,7 +507,7 @@ impl Heap {
         }
         if leaves.len() <= BUCKET_SPLIT || depth == DEPTH_MAX {
             let bucket = self.new_bucket(&[], leaves.len());
-            // SAFETY: just made with room for them.
+            // SAFETY: the bucket was just allocated with enough capacity.
             unsafe {
                 leaves.iter().for_each(|&(_, leaf)| bucket.push(leaf));
                 return Slot::bucket(bucket);
@@ -523,7 +524,7 @@ impl Heap {
         self.new_branch(&slots)
     }
 
-    /// One slot for all leaves below the children of a branch that have `weight` leaves in all and no branch among them.
+    /// Merges the children of a branch into one slot. They must hold `weight` leaves in total and include no branch.
     ///
     /// # Safety
     /// The children are alive, and the result takes the place of their branch in a map of the writer.
@@ -557,17 +558,17 @@ impl Heap {
     }
 }
 
-/// Shows the maps nested in an entry to the heap that frees or rewinds them.
+/// Visits the maps nested in an entry, so that the heap can free or rewind them.
 pub struct Nested<'a>(Visit<'a>);
 
 enum Visit<'a> {
-    /// Retire what is newer than this version.
+    /// Retire the nodes newer than this version.
     Retire(&'a mut Heap, u64),
     Count(&'a mut usize),
 }
 
 impl Nested<'_> {
-    /// One nested map.
+    /// Visits one nested map.
     pub fn map<E: Entry>(&mut self, map: &Map<E>) {
         match &mut self.0 {
             // SAFETY: the map's owner is being retired, so no root of the current version will reach these nodes.
@@ -577,8 +578,7 @@ impl Nested<'_> {
     }
 }
 
-/// A replaced entry's nested maps cannot be told from those of a copy of it that replaces it: to free them could free
-/// what is in use.
+/// The replacement might be a clone that shares the old entry's nested maps. Freeing them could then free nodes in use.
 fn refuse_nested<E: Entry>(old: &E) {
     let mut entries = 0;
     old.nested(&mut Nested(Visit::Count(&mut entries)));
@@ -588,11 +588,11 @@ fn refuse_nested<E: Entry>(old: &E) {
 /// Retires all nodes below `slot`, itself included, that were created after version `newer_than`, nested maps included.
 ///
 /// # Safety
-/// The nodes are alive, hold entries of `E`, wait in no bag, and no root of the current version reaches those that are
-/// newer from here on.
+/// The nodes are alive, hold entries of `E`, and are in no bag. After the call, no root of the current version may
+/// reach the newer ones.
 unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
-    // SAFETY (all): children before their parent, which may be freed at once. A node that is not newer has no newer ones
-    // below, because parents are never older than their children.
+    // SAFETY (all): children are retired before their parent, which may be freed at once. An old node has no newer
+    // descendants, because parents are never older than their children.
     match slot.child() {
         Child::Empty => {}
         Child::Leaf(leaf) => {
@@ -625,7 +625,7 @@ unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
     }
 }
 
-/// Retires a leaf of this part, and of its nested maps what is newer than `newer_than`.
+/// Retires a leaf in `part`, and the nodes of its nested maps that are newer than `newer_than`.
 ///
 /// # Safety
 /// As for [`retire_newer`].

@@ -13,12 +13,11 @@
 //!   leaf     version | entry
 //! ```
 //!
-//! Every node begins with the version that created it. A node is written only by the writer and only while that version
-//! is the current, uncut one; from the cut on it is constant until it is freed. A parent is never older than its child,
-//! because to change a child is to rewrite its parents.
+//! Every node begins with the version that created it. Only the writer modifies a node, and only until that version is
+//! cut. A parent is never older than its child, because changing a child rewrites its ancestors.
 //!
-//! Addresses of user space fit 47 bits on x86-64 and 48 on AArch64 unless a program asks mmap for more, which
-//! allocators do not; [`Slot::new`] checks it for every node.
+//! User-space addresses fit in 47 bits on x86-64 and 48 on AArch64. A program can ask mmap for more, but allocators do
+//! not. [`Slot::new`] checks this for every node.
 
 use std::alloc::Layout;
 use std::marker::PhantomData;
@@ -60,7 +59,7 @@ pub(super) fn digit(hash: u64, depth: usize) -> usize {
     (hash >> (depth as u32 * FANOUT_BITS)) as usize % FANOUT
 }
 
-/// A hash with its digits in reverse order, the first as the most significant: who sorts by it has the order of the trie.
+/// A hash with its digits reversed, so that the first is the most significant. Sorting by rank gives trie order.
 #[inline(always)]
 pub(super) fn rank(hash: u64) -> u64 {
     const LOW: u64 = 0x0f0f_0f0f_0f0f_0f0f;
@@ -69,7 +68,7 @@ pub(super) fn rank(hash: u64) -> u64 {
     (bytes & LOW) << FANOUT_BITS | (bytes >> FANOUT_BITS) & LOW
 }
 
-/// [`digit`] of the hash whose rank it is.
+/// Like [`digit`], but takes the rank instead of the hash.
 #[inline(always)]
 pub(super) fn digit_of_rank(rank: u64, depth: usize) -> usize {
     (rank >> (u64::BITS - FANOUT_BITS - depth as u32 * FANOUT_BITS)) as usize % FANOUT
@@ -90,7 +89,7 @@ pub(super) enum Child {
     Branch(NonNull<Branch>),
 }
 
-/// A pointer to a node with its kind and 16 bits more, or nothing.
+/// A nullable node pointer, tagged with the node's kind and 16 extra bits.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
 pub(super) struct Slot(*mut u8);
@@ -137,7 +136,7 @@ impl Slot {
         (self.0.addr() >> TAG_SHIFT) as u16
     }
 
-    /// Leaves below, as far as the slot alone tells: branches count as too many to join.
+    /// The number of leaves below, read from the slot alone. A branch counts as too many to join.
     pub(super) fn weight(self) -> usize {
         match self.0.addr() & KIND_MASK {
             0 => 0,
@@ -182,16 +181,16 @@ struct BucketHead {
     cap: u32,
 }
 
-/// A few leaves in no order; a pointer to the head, behind which the slots lie.
+/// A small unordered set of leaves. Points to the header, which the slots follow.
 #[derive(Clone, Copy)]
 pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
-    /// A bucket with room for at least `cap` leaves. Few sizes, so that what one leaves is what another wants; and of lengths that can
-    /// be cut up for znodes (104 bytes) and names (16) with nothing left over.
+    /// Allocates a bucket for at least `cap` leaves. There are few sizes, so freed buckets are easy to reuse. The sizes
+    /// split into znodes (104 bytes) and names (16 bytes) without a remainder.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
-        // Only colliding keys have longer ones.
+        // Only hash collisions need larger buckets.
         let cap = CAPS.into_iter().find(|&fits| cap <= fits).unwrap_or_else(|| cap.next_multiple_of(BUCKET_SPLIT));
         let cap = u32::try_from(cap).expect("a bucket of more than four thousand million colliding keys");
         let node = pool.allocate(Self::layout(cap)).cast::<BucketHead>();
@@ -212,8 +211,8 @@ impl Bucket {
         self.0.cast()
     }
 
-    // All below: the bucket must be alive. Reads race with nothing, because a node is written by the writer only, and
-    // only before its version is cut, while no one else has it.
+    // All methods below require a live bucket. Reads cannot race: only the writer modifies a node, and only before its
+    // version is cut and shared.
 
     /// # Safety
     /// The bucket is alive.
@@ -250,14 +249,14 @@ impl Bucket {
     /// The bucket is alive, and is neither freed nor written as long as the result is used.
     #[inline(always)]
     pub(super) unsafe fn slots<'a>(self) -> &'a [Slot] {
-        // SAFETY: `len` slots are initialised behind the head; alive and constant by this function's contract.
+        // SAFETY: `len` initialized slots follow the header; alive and constant by this function's contract.
         unsafe { std::slice::from_raw_parts(self.first(), self.len()) }
     }
 
     /// # Safety
-    /// The bucket is alive, the writer's own (of the current version), and not full.
+    /// The bucket is alive, writer-owned (of the current version), and not full.
     pub(super) unsafe fn push(self, slot: Slot) {
-        // SAFETY: the writer's own, so no one reads it now; `len < cap`, so the slot lies inside the allocation.
+        // SAFETY: writer-owned, so there are no readers; `len < cap`, so the slot is inside the allocation.
         unsafe {
             let head = self.0.as_ptr();
             debug_assert!((*head).len < (*head).cap);
@@ -267,9 +266,9 @@ impl Bucket {
     }
 
     /// # Safety
-    /// The bucket is alive, the writer's own, and longer than `index`.
+    /// The bucket is alive, writer-owned, and longer than `index`.
     pub(super) unsafe fn set(self, index: usize, slot: Slot) {
-        // SAFETY: the writer's own, so no one reads it now; inside the allocation by this function's contract.
+        // SAFETY: writer-owned, so there are no readers; inside the allocation by this function's contract.
         unsafe {
             debug_assert!(index < self.len());
             self.first().add(index).write(slot);
@@ -277,9 +276,9 @@ impl Bucket {
     }
 
     /// # Safety
-    /// The bucket is alive, the writer's own, and longer than `index`.
+    /// The bucket is alive, writer-owned, and longer than `index`.
     pub(super) unsafe fn swap_remove(self, index: usize) {
-        // SAFETY: the writer's own, so no one reads it now; both slots exist, by this function's contract.
+        // SAFETY: writer-owned, so there are no readers; both slots exist, by this function's contract.
         unsafe {
             let last = self.len() - 1;
             debug_assert!(index <= last);
@@ -306,7 +305,7 @@ impl<E> Leaf<E> {
     }
 }
 
-/// What the heap must know of a node whose type it has forgotten.
+/// The vtable of a type-erased node.
 pub(super) struct Kind {
     layout: unsafe fn(NonNull<u8>) -> Layout,
     /// Drops what the node owns besides its memory.
@@ -335,12 +334,12 @@ impl Kind {
     }
 }
 
-/// A node whose type is forgotten: what bags hold.
+/// A type-erased node, as stored in bags.
 ///
-/// Invariant: the address is that of a node that is alive, of the kind that `kind` says.
+/// Invariant: `address` points to a live node of the given `kind`.
 #[derive(Clone, Copy)]
 pub(super) struct Node {
-    /// The upper bits, which [`Slot::new`] has found unused, hold how many parts there are behind the node's own.
+    /// The upper bits hold the number of parts after the node's part. [`Slot::new`] has checked that they are unused.
     address: NonNull<u8>,
     kind: &'static Kind,
 }
@@ -358,14 +357,13 @@ impl Node {
         Self { address: branch.cast(), kind: Kind::BRANCH }
     }
 
-    /// The same node, which belongs to this part. Without it, a node belongs to the last part.
+    /// Assigns the node to a part. The default is the last part.
     #[inline(always)]
     pub(super) fn in_part(self, part: Part) -> Self {
         let behind = usize::from(Part::LAST.0 - part.0) << PART_SHIFT;
         Self { address: self.address.map_addr(|address| address | behind), ..self }
     }
 
-    /// The part that it belongs to.
     pub(super) fn part(self) -> Part {
         Part(Part::LAST.0 - (self.address.addr().get() >> PART_SHIFT) as u8)
     }

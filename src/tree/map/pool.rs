@@ -1,15 +1,15 @@
 //! Memory for nodes: free lists by size, fed from chunks.
 //!
-//! Each write allocates about six small nodes and frees six others, of sizes that differ from write to write. A general
-//! allocator merges and splits its blocks at that, touching cold neighbours: a third of a write's time with glibc's. Here a
-//! freed node is the next one of its size to be used, still warm. Nodes have no header of the allocator's, and lie
-//! beside each other in chunks.
+//! Each write allocates about six small nodes and frees six others, of varying sizes. A general allocator merges and
+//! splits blocks for this and touches cold neighbors, which takes a third of a write's time with glibc. Here a freed
+//! node is the next of its size to be reused, while it is still cached. Nodes have no allocator header and are packed
+//! in chunks.
 //!
-//! What no node of its size wants is cut up for smaller ones before fresh memory is taken: buckets outgrow one size after the other, and
-//! all of them at the same time, so that a tree which grew to a million znodes would keep a tenth of its nodes' memory for
-//! nothing. Pieces are not joined again; but a size takes from larger ones only to have more nodes than it ever had, so this ends.
+//! Larger free blocks are split before fresh memory is used. All buckets outgrow each size at about the same time, so a
+//! tree that grew to a million znodes would otherwise waste a tenth of its node memory. Pieces are never merged.
+//! Splitting is still bounded, because a size class only splits blocks when it needs more nodes than ever before.
 //!
-//! Chunks go back to the system with the pool, not before: a tree that shrinks keeps its memory for when it grows.
+//! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
 //! To let valgrind and the address sanitizer see each node, build with `--cfg zoo_map_unpooled`.
 
@@ -20,21 +20,22 @@ use super::node::Branch;
 
 /// Larger nodes come from the system's allocator (buckets of colliding keys, entries of some kilobytes).
 const POOLED_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { (u64::BITS as usize - 1) * STEP };
-/// Sizes go in steps of a word.
+/// Sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
 const CLASSES: usize = POOLED_MAX / STEP + 1;
-/// Chunks grow with the pool between these, so that a small tree is small and a large one has few.
+/// Chunks grow with the pool within these limits, so a small tree uses little memory and a large one has few chunks.
 const CHUNK_LEN_MIN: usize = 16 << 10;
 const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
 /// Of x86-64, and of AArch64 with pages of 4 KiB.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
-/// Not cut up: a tree that grows has ever more branches, and each batch of writes frees some only to want as many again.
+/// Branch-sized blocks are never split. A growing tree needs more and more branches, and each batch of writes allocates
+/// as many as it frees.
 const WHOLE: u64 = 1 << (size_of::<Branch>() / STEP);
 
 const _: () = assert!(POOLED_MAX.is_multiple_of(STEP) && CHUNK_LEN_MIN > POOLED_MAX);
 
-/// A free node, which holds the next free one of its size.
+/// A free node, linked to the next free node of its size.
 struct Free {
     next: *mut Self,
 }
@@ -44,10 +45,10 @@ pub(super) struct Pool {
     free: [*mut Free; CLASSES],
     /// A bit for each list that is not empty.
     non_empty: u64,
-    /// The rest of the newest chunk.
+    /// The unused remainder of the newest chunk.
     rest: *mut u8,
     rest_len: usize,
-    /// The rests of the newest chunks of pools that this one took over.
+    /// The unused remainders of absorbed pools.
     other_rests: Vec<(NonNull<u8>, usize)>,
     chunks: Vec<(NonNull<u8>, Layout)>,
     chunks_len: usize,
@@ -55,7 +56,7 @@ pub(super) struct Pool {
 
 // SAFETY: a pool owns its chunks and the free nodes in them, which are plain memory.
 unsafe impl Send for Pool {}
-// SAFETY: a shared pool can do nothing.
+// SAFETY: no method takes `&self`.
 unsafe impl Sync for Pool {}
 
 impl Pool {
@@ -77,7 +78,7 @@ impl Pool {
         (layout.size() <= POOLED_MAX && layout.align() <= STEP).then(|| layout.size().div_ceil(STEP))
     }
 
-    /// Memory for a layout, which is not of size zero.
+    /// Allocates memory for a layout of non-zero size.
     #[inline]
     pub(super) fn allocate(&mut self, layout: Layout) -> NonNull<u8> {
         assert!(layout.size() >= STEP, "a node begins with its version");
@@ -86,11 +87,11 @@ impl Pool {
         };
         let larger = (self.non_empty & !(WHOLE & !(1 << class))) >> class;
         if larger != 0 {
-            // Nearly always one of its own size.
+            // Nearly always an exact fit.
             let from = class + larger.trailing_zeros() as usize;
             let block = self.pop(from);
             if from > class {
-                // SAFETY: of the block's `from` steps the first `class` are given away, and the others are nobody's.
+                // SAFETY: the block has `from` steps. The first `class` are returned, and the rest are unused.
                 unsafe { self.push(block.add(class * STEP), from - class) };
             }
             return block;
@@ -106,7 +107,7 @@ impl Pool {
         node
     }
 
-    /// Takes memory back.
+    /// Releases a node's memory.
     ///
     /// # Safety
     /// It came from `allocate` of this pool with this layout, and nobody uses it any more.
@@ -118,19 +119,19 @@ impl Pool {
             return;
         };
         if cfg!(debug_assertions) {
-            // Whoever still looks at it shall see that it is gone.
+            // Poison the memory to expose a use after free.
             // SAFETY: `class * STEP` bytes were handed out, and nobody uses them.
             unsafe { node.write_bytes(0x55, class * STEP) };
         }
-        // SAFETY: it was handed out with so many steps, and is unused, by this function's contract.
+        // SAFETY: it was allocated with `class` steps and is unused, by this function's contract.
         unsafe { self.push(node, class) };
     }
 
-    /// Takes the first of a free list that is not empty.
+    /// Pops a block from a non-empty free list.
     #[inline(always)]
     fn pop(&mut self, class: usize) -> NonNull<u8> {
         let node = NonNull::new(self.free[class]).expect("its bit says that there is one");
-        // SAFETY: what is in a free list is a free node of this pool, written by `push`.
+        // SAFETY: a free list holds only free nodes of this pool, initialized by `push`.
         self.free[class] = unsafe { node.as_ref().next };
         self.non_empty &= !(u64::from(self.free[class].is_null()) << class);
         node.cast()
@@ -139,21 +140,22 @@ impl Pool {
     /// Puts a block into the free list of its length.
     ///
     /// # Safety
-    /// It is `class` steps long, at least one, aligned to a step, in a chunk of this pool, and nobody's.
+    /// The block is `class` steps long (at least one), aligned to a step, in a chunk of this pool, and unused.
     #[inline(always)]
     unsafe fn push(&mut self, block: NonNull<u8>, class: usize) {
         let node = block.cast::<Free>();
-        // SAFETY: nobody's, with room for a word, and aligned to words, by this function's contract.
+        // SAFETY: unused, at least one word long, and word-aligned, by this function's contract.
         unsafe { node.write(Free { next: self.free[class] }) };
         self.free[class] = node.as_ptr();
         self.non_empty |= 1 << class;
     }
 
-    /// Begins a new chunk, because what is left of the last one is too short for a node.
+    /// Starts a new chunk when the requested node does not fit in the current one.
     #[cold]
     fn add_chunk(&mut self) {
         if let Some(rest) = NonNull::new(self.rest).filter(|_| self.rest_len >= STEP) {
-            // SAFETY: nobody's, aligned as chunks and nodes are, and shorter than the longest node, as one did not fit.
+            // SAFETY: the remainder is unused and aligned like chunks and nodes. A node did not fit, so it is shorter
+            // than the longest node.
             unsafe { self.push(rest, self.rest_len / STEP) };
         }
         if let Some((rest, len)) = self.other_rests.pop() {
@@ -171,7 +173,7 @@ impl Pool {
     pub(super) fn absorb(&mut self, mut other: Self) {
         for (own, theirs) in self.free.iter_mut().zip(&mut other.free) {
             while let Some(node) = NonNull::new(*theirs) {
-                // SAFETY: what is in a free list is a free node of that pool, written by `free`, and in no other list.
+                // SAFETY: the list holds only free nodes of the other pool, initialized by `push` and in no other list.
                 unsafe {
                     *theirs = node.as_ref().next;
                     (*node.as_ptr()).next = *own;
@@ -180,7 +182,7 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Those too short for every node would be met at a node that does not fit.
+        // Keep only remainders that fit any node, because `allocate` does not check again after `add_chunk`.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));
@@ -188,7 +190,7 @@ impl Pool {
         self.chunks_len += other.chunks_len;
     }
 
-    /// Gives the chunks up without freeing them, for nodes that stay in use for ever.
+    /// Leaks the chunks, for nodes that stay in use forever.
     pub(super) fn leak(&mut self) {
         std::mem::forget(std::mem::replace(self, Self::new()));
     }
@@ -197,30 +199,31 @@ impl Pool {
 impl Drop for Pool {
     fn drop(&mut self) {
         for &(chunk, layout) in &self.chunks {
-            // SAFETY: from `system` with this layout. Whoever drops a pool has freed its nodes.
+            // SAFETY: allocated by `system` with this layout. The owner frees all nodes before it drops the pool.
             unsafe { dealloc(chunk.as_ptr(), layout) };
         }
     }
 }
 
-/// Memory to cut up, and the layout to give it back with.
+/// Allocates a chunk. Also returns the layout needed to free it.
 pub(super) fn chunk(len: usize) -> (NonNull<u8>, Layout) {
     let huge = len == HUGE_PAGE_LEN;
     let align = if huge { HUGE_PAGE_LEN } else { 64 };
     let layout = Layout::from_size_align(len, align).expect("a chunk's length and alignment are in range");
     let chunk = system(layout);
     if huge {
-        // A lookup in a large tree goes to nodes far apart; with small pages the walks through the page tables cost
-        // as much as the nodes (a third of a write, measured). Mere advice: a refusal changes nothing.
-        // SAFETY: our own memory, from its first page to its last; the advice does not change what it holds.
+        // A lookup in a large tree visits scattered nodes. With small pages, page table walks cost as much as loading
+        // the nodes (measured: a third of a write). This is only a hint, so failure is harmless.
+        // SAFETY: the range is exactly this allocation, and the advice does not change its contents.
         unsafe { libc::madvise(chunk.as_ptr().cast(), len, libc::MADV_HUGEPAGE) };
     }
     (chunk, layout)
 }
 
-/// A block of the system's allocator.
+/// Allocates from the system allocator.
 pub(super) fn system(layout: Layout) -> NonNull<u8> {
-    // SAFETY: no layout in this room is of size zero: nodes and shared bytes begin with a number, and chunks are not empty.
+    // SAFETY: no layout in the map module has size zero: nodes and shared bytes begin with a number, and chunks are not
+    // empty.
     NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout))
 }
 
@@ -268,7 +271,7 @@ mod tests {
             }
         }
         assert!(pool.chunks_len < 2 << 20, "memory is not used again: {}", pool.chunks_len);
-        // In another pool's hands it is as well.
+        // The blocks stay valid after another pool absorbs this one.
         let mut heir = Pool::new();
         let layout = Layout::from_size_align(64, 8).unwrap();
         held.push((heir.allocate(layout), layout, 0));

@@ -1,8 +1,8 @@
-//! Bytes and text with many owners, as `Arc<[u8]>` and `Arc<str>` are, but small: a tree has millions of them.
+//! Compact replacements for `Arc<[u8]>` and `Arc<str>`. A tree holds millions of them.
 //!
-//! `Arc` keeps two counts of a word each before its bytes. Here it is one count of half a word, and the handle of a text is one
-//! word, not two, because its length lies beside the characters: who wants a path looks at them anyway. With a path of 17 bytes
-//! and data of 100, that is 60 bytes less for each znode, the allocator's own included.
+//! `Arc` stores two 64-bit counts before its bytes; these types store one 32-bit count. A string handle is one word
+//! instead of two, because the length is stored next to the characters, which callers read anyway. With a 17-byte path
+//! and 100 bytes of data this saves 60 bytes per znode, including allocator overhead.
 //!
 //! ```text
 //!   SharedBytes   bytes ---.    len                 SharedStr   one word ---.
@@ -21,44 +21,43 @@ use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use super::blocks;
 
-/// Owners of a block.
+/// The reference count of a block.
 type Count = AtomicU32;
 
 const COUNT_LEN: usize = size_of::<Count>();
 
-/// More owners than memory has room for; so many count as lost ones, and a count never comes back to zero by overflow.
+/// Only leaked clones can reach this count. The limit keeps the count from overflowing to zero.
 const OWNERS_MAX: u32 = u32::MAX / 2;
 
-/// In the place of a text's length: it takes four more bytes, which follow.
+/// Marks a long string: the real length follows in four bytes.
 const LONG: u8 = u8::MAX;
 
-/// Immutable bytes, less than four gigabytes. To clone it is to become one more owner. Packed: a word and a half.
+/// Immutable reference-counted bytes, shorter than 4 GiB. The handle is packed into 12 bytes.
 #[repr(C, packed(4))]
 pub struct SharedBytes {
-    /// The first byte, which is aligned as a [`Count`]: that of the owners lies before it, in one allocation with the bytes. Dangling
-    /// if there are no bytes: then there is no allocation either.
+    /// Points to the first byte and is aligned for a [`Count`]. The count precedes it in the same allocation. An empty
+    /// value has no allocation, and the pointer is dangling.
     bytes: NonNull<u8>,
     len: u32,
 }
 
 const _: () = assert!(size_of::<Option<SharedBytes>>() == 12);
 
-// SAFETY: all that owners on several threads share is constant, or the count, which is atomic.
+// SAFETY: threads share only the immutable bytes and the atomic count.
 unsafe impl Send for SharedBytes {}
 // SAFETY: as above.
 unsafe impl Sync for SharedBytes {}
 
 impl SharedBytes {
-    /// These parts, one behind the other.
     fn concat(parts: [&[u8]; 2]) -> Self {
         let len = u32::try_from(parts[0].len() + parts[1].len()).expect("less than four gigabytes");
         if len == 0 {
             return Self { bytes: NonNull::dangling(), len };
         }
         let layout = Self::layout(len);
-        // It has room for a count, so it is not of size zero.
+        // The layout includes the count, so its size is not zero.
         let block = blocks::allocate(layout);
-        // SAFETY: a fresh block, aligned for the count, with room for it and for `len` bytes behind it.
+        // SAFETY: the fresh block is aligned for the count and has space for it and `len` more bytes.
         unsafe {
             block.cast::<Count>().write(Count::new(1));
             let bytes = block.add(COUNT_LEN);
@@ -75,28 +74,28 @@ impl SharedBytes {
         Layout::from_size_align(COUNT_LEN + len as usize, align_of::<Count>()).expect("a slice fits the address space")
     }
 
-    /// The owners' count; none without an allocation.
+    /// The reference count. `None` for an empty value.
     #[inline]
     fn count(&self) -> Option<&Count> {
-        // SAFETY: with a length there is a block, which lives as long as this owner, and begins with the count.
+        // SAFETY: a non-empty value has a block that starts with the count and lives at least as long as `self`.
         (self.len > 0).then(|| unsafe { self.bytes.sub(COUNT_LEN).cast().as_ref() })
     }
 
-    /// The bytes, to be written, if nobody else owns them.
+    /// Mutable access to the bytes, if this is the only owner.
     pub fn get_mut(&mut self) -> Option<&mut [u8]> {
-        // Acquire: what other owners have read, they have read before.
+        // Acquire: reads by former owners happen before the caller's writes.
         if self.count().is_some_and(|count| count.load(Ordering::Acquire) != 1) {
             return None;
         }
-        // SAFETY: initialised; and the only owner is borrowed for as long as the result, so that nobody reads them, and nobody can
-        // become an owner meanwhile.
+        // SAFETY: the bytes are initialized. The result borrows the only owner exclusively, which prevents reads and
+        // clones.
         Some(unsafe { NonNull::slice_from_raw_parts(self.bytes, self.len as usize).as_mut() })
     }
 }
 
 impl From<&[u8]> for SharedBytes {
     /// # Panics
-    /// With four gigabytes.
+    /// If the length is 4 GiB or more.
     fn from(bytes: &[u8]) -> Self {
         Self::concat([bytes, &[]])
     }
@@ -107,7 +106,7 @@ impl Deref for SharedBytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        // SAFETY: `len` bytes, initialised and constant as long as they have two owners or a borrowed one.
+        // SAFETY: the `len` bytes are initialized, and immutable while they have several owners or a borrowed one.
         unsafe { NonNull::slice_from_raw_parts(self.bytes, self.len as usize).as_ref() }
     }
 }
@@ -115,9 +114,9 @@ impl Deref for SharedBytes {
 impl Clone for SharedBytes {
     #[inline]
     fn clone(&self) -> Self {
-        // Relaxed: whoever is given the clone, is given it in an order of its own.
+        // Relaxed is enough: passing the clone to another thread provides its own synchronization.
         if self.count().is_some_and(|count| count.fetch_add(1, Ordering::Relaxed) >= OWNERS_MAX) {
-            // Somebody forgets owners in a loop: as `Arc` does.
+            // Clones are being leaked in a loop. Abort, as `Arc` does.
             abort();
         }
         Self { ..*self }
@@ -127,10 +126,10 @@ impl Clone for SharedBytes {
 impl Drop for SharedBytes {
     #[inline]
     fn drop(&mut self) {
-        // Release, and acquire for the last: what any owner did with the bytes comes before they go.
+        // Release, plus acquire for the last owner: all uses of the bytes happen before they are freed.
         if self.count().is_some_and(|count| count.fetch_sub(1, Ordering::Release) == 1) {
             fence(Ordering::Acquire);
-            // SAFETY: the block was allocated with this layout, and its last owner goes.
+            // SAFETY: the block was allocated with this layout, and this is its last owner.
             unsafe { blocks::free(self.bytes.sub(COUNT_LEN), Self::layout(self.len)) };
         }
     }
@@ -142,13 +141,13 @@ impl fmt::Debug for SharedBytes {
     }
 }
 
-/// Immutable text, such as a path. To clone it is to become one more owner.
+/// An immutable reference-counted string, such as a path.
 ///
-/// Invariant: the first of the bytes of a [`SharedBytes`], which are the length of the text, as the module's page has it, and
-/// the text.
+/// Invariant: points to the first byte of a [`SharedBytes`] that holds the length and then the text, as shown in the
+/// module documentation.
 pub struct SharedStr(NonNull<u8>);
 
-// SAFETY: as for `SharedBytes`, which it is.
+// SAFETY: this is a `SharedBytes` internally, so the same reasoning applies.
 unsafe impl Send for SharedStr {}
 // SAFETY: as above.
 unsafe impl Sync for SharedStr {}
@@ -157,7 +156,7 @@ impl SharedStr {
     /// Where the text begins, and its length.
     #[inline]
     fn place(&self) -> (usize, usize) {
-        // SAFETY: a length is there, by the invariant: one byte, or that and four more.
+        // SAFETY: by the invariant, the bytes start with a one-byte or five-byte length.
         unsafe {
             match self.0.read() {
                 LONG => (1 + size_of::<u32>(), u32::from_be_bytes(self.0.add(1).cast().read()) as usize),
@@ -166,18 +165,18 @@ impl SharedStr {
         }
     }
 
-    /// The block, of which `self` remains the owner.
+    /// The underlying block. `self` keeps ownership.
     #[inline]
     fn block(&self) -> ManuallyDrop<SharedBytes> {
         let (at, len) = self.place();
-        // It fits: it did when the block was made.
+        // The cast is lossless: the length was checked at allocation.
         ManuallyDrop::new(SharedBytes { bytes: self.0, len: (at + len) as u32 })
     }
 }
 
 impl From<&str> for SharedStr {
     /// # Panics
-    /// With a text of four gigabytes.
+    /// If the text and its length prefix take 4 GiB or more.
     fn from(text: &str) -> Self {
         let block = match u8::try_from(text.len()) {
             Ok(len) if len != LONG => SharedBytes::concat([&[len], text.as_bytes()]),
@@ -196,7 +195,7 @@ impl Deref for SharedStr {
     #[inline]
     fn deref(&self) -> &str {
         let (at, len) = self.place();
-        // SAFETY: the text lies there, by the invariant, and is constant as long as it has an owner.
+        // SAFETY: by the invariant, this range holds the text, which is immutable while it has an owner.
         unsafe { std::str::from_utf8_unchecked(NonNull::slice_from_raw_parts(self.0.add(at), len).as_ref()) }
     }
 }
@@ -272,7 +271,7 @@ mod tests {
         drop(other);
         bytes.get_mut().expect("the only owner").copy_from_slice(b"two");
         assert_eq!(*bytes, *b"two");
-        // Without bytes there is nothing that another could see.
+        // An empty value has no bytes that another owner could observe.
         let mut empty = SharedBytes::from(&b""[..]);
         assert_eq!((empty.clone().get_mut(), empty.get_mut()), (Some(&mut [][..]), Some(&mut [][..])));
     }
