@@ -1,18 +1,20 @@
-//! Watches: who wants to hear of which path (Apache's two `WatchManager`s, for data and for children, as one table).
+//! The watch table: which connection watches which path. It combines Apache's data and child `WatchManager`s.
 //!
-//! A shard has one [`WatchTable`] for its connections. It is made to be small, because an installation may leave millions of
-//! watches: a path is stored once, and a watch is four bytes at its path and about as many at its watcher. A path's watchers
-//! are a sorted list of words, each a watcher with the modes of its watch in both of Apache's tables; the first four lie in
-//! the path's slot.
+//! Each shard has one [`WatchTable`] for its connections. It is compact because an installation may have millions of
+//! watches. A path is stored once, and a watch takes four bytes at its path and about four at its watcher. A path's
+//! watchers are a sorted list of 32-bit words, each holding a watcher and its watch modes. Up to four words are stored
+//! inline in the path's slot.
 //!
-//! **Long paths.** Clients may leave any number of watches, as with Apache. A path can be as long as a request, though, and 300 watches on
-//! paths of 1 MB would hold 300 MB. So the bytes of each path beyond [`SHORT_PATH_BYTES`] are counted, and bounded for each watcher
-//! ([`LONG_BYTES_MAX`]) and for all together ([`ALL_LONG_BYTES_MAX`]). A path that several clients watch is counted for each of them: an
-//! event there is written for each, too. Watches on short paths are never refused.
+//! **Long paths.** As in Apache, clients may set any number of watches. But a path can be as long as a request, and 300
+//! watches on 1 MB paths would hold 300 MB. Path bytes beyond [`SHORT_PATH_BYTES`] are therefore limited per watcher
+//! ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path counts once per watcher, because each watcher
+//! gets its own copy of an event. Watches on short paths are never rejected.
 //!
-//! Invariants: a path has a slot if and only if somebody watches it; a watcher's own list names every slot that it watches, and
-//! perhaps some that it does not any more (they are swept out when they would outweigh the others); the counters are those of
-//! the words.
+//! Invariants:
+//! - A path has a slot if and only if it is watched.
+//! - A watcher's list contains every slot that it watches. It may also contain stale slots, which are swept when they
+//!   outnumber the live ones.
+//! - The counters match the stored words.
 
 mod paths;
 mod watchers;
@@ -22,18 +24,19 @@ use self::paths::{PathSlot, Paths, Place};
 use self::words::Words;
 use crate::wire::watch_event::EventType;
 
-/// A connection, as a slot that the server gives it. Slots are reused, so a connection that goes has to be
-/// [dropped](WatchTable::drop_watcher) first.
+/// A connection, identified by a slot number that the server assigns. A closed connection must be
+/// [dropped](WatchTable::drop_watcher) before its slot is reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(transparent)]
 pub struct Watcher(pub u32);
 
 impl Watcher {
-    /// The number of slots of one table: a watcher and its modes share a word, of which one is none.
+    /// The maximum number of watchers per table. A watcher shares a word with its modes, and one value is reserved as
+    /// the free marker.
     pub const MAX: u32 = (1 << (32 - MODE_BITS)) - 1;
 }
 
-/// What a client leaves.
+/// The kind of watch that a client sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WatchKind {
     /// One-shot, on a znode's data or existence.
@@ -46,7 +49,7 @@ pub enum WatchKind {
     PersistentRecursive,
 }
 
-/// What a client asks about or removes (Apache's `Watcher.WatcherType`).
+/// The kinds of watch that a client checks or removes (Apache's `Watcher.WatcherType`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WatcherType {
     /// One-shot child watches.
@@ -62,7 +65,7 @@ pub enum WatcherType {
 }
 
 impl WatcherType {
-    /// By its number on the wire.
+    /// Decodes the wire value.
     pub const fn from_wire(number: i32) -> Option<Self> {
         Some(match number {
             1 => Self::Children,
@@ -76,7 +79,7 @@ impl WatcherType {
 }
 
 impl WatchKind {
-    /// The kind that `addWatch` names by its mode.
+    /// Decodes the mode of an `addWatch` request.
     pub const fn from_add_watch_mode(mode: i32) -> Option<Self> {
         match mode {
             0 => Some(Self::Persistent),
@@ -116,8 +119,8 @@ impl WatchKind {
             Self::Data => DATA_ONCE,
             Self::Child => CHILD_ONCE,
             Self::Persistent => DATA_PERSISTENT | CHILD_PERSISTENT,
-            // Not in the child table: a recursive watcher hears of every znode itself, so NodeChildrenChanged would say
-            // nothing new.
+            // Not in the child table: a recursive watcher gets an event for each znode, so NodeChildrenChanged would be
+            // redundant.
             Self::PersistentRecursive => DATA_RECURSIVE,
         }
     }
@@ -138,24 +141,24 @@ impl WatcherType {
 /// Counts of the data watches, which is what `wchs` shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WatchSummary {
-    /// Watchers that have left any.
+    /// Watchers with at least one data watch.
     pub watchers: usize,
     /// Paths that are watched.
     pub paths: usize,
-    /// Pairs of the two.
+    /// Pairs of watcher and path.
     pub watches: usize,
 }
 
-/// Bytes of a path that are not counted. Paths in use have some hundred at most.
+/// Path bytes up to this length do not count towards the limits. Real paths have a few hundred bytes at most.
 pub const SHORT_PATH_BYTES: usize = 1024;
 
-/// Most bytes beyond [`SHORT_PATH_BYTES`] in the paths that one watcher watches. Room for eight of the longest requests.
+/// The limit per watcher on path bytes beyond [`SHORT_PATH_BYTES`]. Enough for eight requests of maximum size.
 pub const LONG_BYTES_MAX: usize = 8 << 20;
 
-/// The same for all watchers of a table.
+/// The corresponding limit for all watchers of a table together.
 pub const ALL_LONG_BYTES_MAX: usize = 64 << 20;
 
-/// The counted bytes of a path.
+/// The bytes of a path that count towards the limits.
 const fn long_bytes(path: &str) -> usize {
     path.len().saturating_sub(SHORT_PATH_BYTES)
 }
@@ -164,35 +167,35 @@ const fn long_bytes(path: &str) -> usize {
 #[derive(Clone, Debug)]
 pub struct WatchTable {
     paths: Paths,
-    /// By watcher: where it has left watches.
+    /// The watched paths, indexed by watcher.
     left: Vec<Left>,
     data_watches: usize,
     child_watches: usize,
     recursive_watches: usize,
-    /// Counted bytes of paths, of all watchers.
+    /// The long path bytes of all watchers.
     long_bytes: usize,
-    /// Who hears of an event; empty between calls.
+    /// Scratch list of the watchers to notify. Empty between calls.
     hearing: Vec<u32>,
 }
 
-/// Where a watcher has left watches.
+/// The paths that one watcher watches.
 #[derive(Clone, Debug, Default)]
 struct Left {
-    /// Every slot that it watches, perhaps twice, and perhaps some others.
+    /// Every watched slot. May also contain duplicates and stale slots.
     slots: Words,
-    /// How many it does watch.
+    /// The number of slots actually watched.
     live: u32,
-    /// Counted bytes of their paths.
+    /// The long path bytes of those slots.
     long_bytes: u32,
 }
 
 const _: () = assert!(LONG_BYTES_MAX <= u32::MAX as usize, "the count of a watcher has 32 bits");
 
-/// A list of a watcher's slots may be this much longer than twice what is live, before it is swept.
+/// A watcher's list is swept when its length exceeds twice the live count plus this slack.
 const STALE_SLACK: usize = 8;
 
 impl WatchTable {
-    /// No watches yet. `hash_seed` should differ from server to server: the paths come from clients.
+    /// Creates an empty table. `hash_seed` should differ between servers, because clients choose the paths.
     pub fn new(hash_seed: u64) -> Self {
         Self {
             paths: Paths::new(hash_seed),
@@ -205,11 +208,11 @@ impl WatchTable {
         }
     }
 
-    /// Leaves a watch; no matter if it is there already. False, and nothing is left, if the watches on long paths hold too much: see the
-    /// module's page.
+    /// Sets a watch; setting it again has no effect. Returns false and sets nothing if a long path limit would be
+    /// exceeded (see the module documentation).
     ///
     /// # Panics
-    /// If the watcher is [`Watcher::MAX`] or above: the server bounds its connections far below.
+    /// If the watcher is [`Watcher::MAX`] or above. The server's connection limit is far lower.
     pub fn add(&mut self, path: &str, kind: WatchKind, watcher: Watcher) -> bool {
         assert!(watcher.0 < Watcher::MAX, "watcher {} is beyond the {} slots of a table", watcher.0, Watcher::MAX);
         if path.len() > SHORT_PATH_BYTES && !self.has_room_for(path, watcher) {
@@ -227,7 +230,7 @@ impl WatchTable {
             left.live += 1;
             left.slots.push(slot.0);
             if path.len() > SHORT_PATH_BYTES {
-                // It fits: a watcher has room for `LONG_BYTES_MAX`.
+                // Cannot overflow: the total is at most `LONG_BYTES_MAX`.
                 left.long_bytes += long_bytes(path) as u32;
                 self.long_bytes += long_bytes(path);
             }
@@ -244,10 +247,10 @@ impl WatchTable {
         has_room || self.contains(path, WatcherType::Any, watcher)
     }
 
-    /// Tells who hears of `event` at `path`: calls `hear` for each watcher once, and removes the one-shot watches among theirs.
+    /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches.
     ///
-    /// Recursive watches above the path are looked for only while there are any, and only for events of the data table, as in
-    /// Apache. Whether the watcher may read the znode is the caller's to judge; the watch is spent all the same (`WatchManager`).
+    /// As in Apache, ancestors are searched only for data table events, and only if recursive watches exist. The caller
+    /// checks whether the watcher may read the znode. The watch is consumed either way (`WatchManager`).
     pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) {
         debug_assert!(
             matches!(
@@ -295,7 +298,7 @@ impl WatchTable {
         self.hearing = hearing;
     }
 
-    /// Removes what `kind` names of a watcher's watches at `path`. False if there was none.
+    /// Removes a watcher's watches of type `kind` at `path`. Returns false if there were none.
     pub fn remove(&mut self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
         let Some(Place { slot, .. }) = self.paths.find(path) else { return false };
         let before = self.paths.watchers(slot).modes(watcher);
@@ -306,18 +309,20 @@ impl WatchTable {
         removed != 0
     }
 
-    /// Whether a watcher has a watch at `path` that `kind` names.
+    /// Whether a watcher has a watch of type `kind` at `path`.
     pub fn contains(&self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
-        // Apache looks for persistent ones in the data table alone; they always stand in both.
+        // Apache checks only the data table for persistent watches. That is equivalent, because they are always in
+        // both.
         self.paths.find(path).is_some_and(|place| self.paths.watchers(place.slot).modes(watcher) & kind.modes() != 0)
     }
 
-    /// Forgets all watches of a connection that goes. Costs what it has left.
+    /// Removes all watches of a closed connection, in time linear in their number.
     pub fn drop_watcher(&mut self, watcher: Watcher) {
         while !self.drop_some(watcher, usize::MAX) {}
     }
 
-    /// Forgets about `max` of the watches of a connection that goes: it may have left hundreds of thousands. Whether that was the last one.
+    /// Removes about `max` watches of a closed connection, which may have hundreds of thousands. Returns true when none
+    /// remain.
     pub fn drop_some(&mut self, watcher: Watcher, max: usize) -> bool {
         let Some(left) = self.left.get_mut(watcher.0 as usize) else { return true };
         let kept = left.slots.as_slice().len().saturating_sub(max);
@@ -330,24 +335,24 @@ impl WatchTable {
         if self.left[watcher.0 as usize].live > 0 {
             return false;
         }
-        // Trailing slots that nobody uses are given back, so that one crowded hour does not cost memory for ever.
+        // Drop unused trailing entries, so that the list shrinks again after a connection peak.
         while self.left.last().is_some_and(|left| left.live == 0) {
             self.left.pop();
         }
         true
     }
 
-    /// How many watches there are, as `mntr` counts them: those of both tables, so a persistent one twice.
+    /// The number of watches as `mntr` reports it: the sum of both tables, so a persistent watch counts twice.
     pub fn len(&self) -> usize {
         self.data_watches + self.child_watches
     }
 
-    /// Whether there is none.
+    /// Whether there are no watches.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The counts of `wchs`. Goes through all watches.
+    /// The counts for `wchs`. Scans all watches.
     pub fn summary(&self) -> WatchSummary {
         let mut summary = WatchSummary { watches: self.data_watches, ..WatchSummary::default() };
         let mut seen = vec![false; self.left.len()];
@@ -390,7 +395,7 @@ impl WatchTable {
         })
     }
 
-    /// Takes the one-shot watches `spent` away from those at a path that hear.
+    /// Removes the one-shot modes `spent` from the notified watchers of a path.
     fn spend(&mut self, place: Place, hearing: &[u32], spent: Modes) {
         let slot = place.slot;
         for watcher in hearing {
@@ -399,7 +404,7 @@ impl WatchTable {
             let modes = before & spent;
             if modes != 0 {
                 self.count(before, before & !modes);
-                // Words are changed in place here and swept once below: a path with many watchers costs no more than linear.
+                // Clear words in place and sweep once below, so that the list is not shifted for each watcher.
                 if self.paths.watchers_mut(slot).clear(watcher, modes) == 0 {
                     self.no_longer_watching(slot, watcher);
                 }
@@ -434,7 +439,7 @@ impl WatchTable {
         }
     }
 
-    /// Keeps a watcher's list in proportion to what it watches, although spent watches stay on it.
+    /// Fired watches stay in a watcher's list. This sweep keeps its length proportional to the live watches.
     fn sweep_if_stale(&mut self, watcher: Watcher) {
         let left = &mut self.left[watcher.0 as usize];
         if left.slots.as_slice().len() > 2 * left.live as usize + STALE_SLACK {
@@ -449,7 +454,7 @@ impl WatchTable {
         }
     }
 
-    /// Counts the change of one watch from some modes to others, as Apache counts: one for each table that it stands in.
+    /// Updates the counters when a watch changes modes. As in Apache, a watch counts once per table that it is in.
     fn count(&mut self, before: Modes, after: Modes) {
         let step = |count: &mut usize, bits: Modes| {
             *count = *count + usize::from(after & bits != 0) - usize::from(before & bits != 0);

@@ -1,8 +1,8 @@
-//! The watched paths: each once, in a slot with its watchers, found by its hash.
+//! A hash table of watched paths. Each path is stored once, in a slot with its watchers.
 //!
-//! Slots lie in one vector and are reused; an open-addressed index of slot numbers, linear probing with backward shift, finds
-//! them. Most that is asked for is not watched: so the index has the hashes, too, and who looks for what is not there waits for memory once,
-//! not for every slot on his way.
+//! Slots live in one vector and are reused. The index uses open addressing with linear probing and backward shift
+//! deletion. Most lookups are for unwatched paths, so the index also stores the hashes. Such a lookup then costs one
+//! cache miss instead of one per probed slot.
 //!
 //! Invariants: a slot is in the index if and only if it is in use; the index is at most three quarters full; there are no
 //! tombstones, so a table that has emptied is as fast as a new one.
@@ -12,7 +12,7 @@ use std::hash::BuildHasher;
 
 use super::watchers::Watchers;
 
-/// Where a path is.
+/// The position of a path in `Paths::entries`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(transparent)]
 pub(super) struct PathSlot(pub(super) u32);
@@ -23,20 +23,20 @@ struct Entry {
     watchers: Watchers,
 }
 
-/// A place of the index.
+/// An entry of the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Place {
     pub(super) slot: PathSlot,
-    /// Of the slot's path.
+    /// The hash of the slot's path.
     hash: u32,
 }
 
-/// The slot of a place that is free.
+/// Marks a free index entry.
 const NO_SLOT: PathSlot = PathSlot(u32::MAX);
 const FREE: Place = Place { slot: NO_SLOT, hash: 0 };
 /// Bytes of a path that are hashed at once.
 const BLOCK: usize = 256;
-/// Below this the index is not made smaller.
+/// The index does not shrink below this length.
 const INDEX_MIN: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl Paths {
         self.hash_prefix(&self.states(path), path)
     }
 
-    /// The hash of a path or of one above it, given the [states](Self::states) of the path.
+    /// The hash of a path or one of its ancestors, given the [states](Self::states) of the path.
     fn hash_prefix(&self, states: &[u64], prefix: &str) -> u32 {
         let hash = match prefix.len().saturating_sub(1) / BLOCK {
             0 => self.hasher.hash_one(prefix),
@@ -80,7 +80,7 @@ impl Paths {
         upper_half(hash)
     }
 
-    /// A state behind each whole block that others follow. Short paths have none.
+    /// The hash state after each block except the last. Empty for short paths.
     fn states(&self, path: &str) -> Vec<u64> {
         let blocks = path.len().saturating_sub(1) / BLOCK;
         let mut state = 0;
@@ -94,16 +94,16 @@ impl Paths {
             .collect()
     }
 
-    /// The watched paths above `path`, from the nearest on.
+    /// The watched ancestors of `path`, nearest first.
     ///
-    /// A path may have as many above it as half of its length: were each hashed from its beginning, one event would cost the square.
+    /// A path of n bytes can have n / 2 ancestors. Hashing each from the start would take quadratic time per event.
     pub(super) fn above(&self, path: &str) -> impl Iterator<Item = PathSlot> {
         let states = self.states(path);
         let above = std::iter::successors(parent(path), |&above| parent(above));
         above.filter_map(move |path| Some(self.find_hashed(path, self.hash_prefix(&states, path))?.slot))
     }
 
-    /// Where `path` is, if it is watched.
+    /// The index entry of `path`, if it is watched.
     pub(super) fn find(&self, path: &str) -> Option<Place> {
         if self.index.is_empty() { None } else { self.find_hashed(path, self.hash(path)) }
     }
@@ -123,7 +123,7 @@ impl Paths {
         }
     }
 
-    /// Where `path` is; in a new slot if it was not watched. The caller adds a watcher.
+    /// Returns the slot of `path`, creating it if needed. The caller must then add a watcher.
     pub(super) fn get_or_insert(&mut self, path: &str) -> PathSlot {
         let hash = self.hash(path);
         if !self.index.is_empty()
@@ -154,8 +154,8 @@ impl Paths {
         &self.entries[slot.0 as usize].path
     }
 
-    /// Who watches the path of a slot. Nobody, if the slot is gone: watchers' own lists may name slots that were given back
-    /// together when the last watch went.
+    /// The watchers of a slot. Empty if the slot no longer exists: a watcher's list may refer to slots that were freed
+    /// when the table emptied.
     pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {
         const NOBODY: &Watchers = &Watchers::NONE;
         self.entries.get(slot.0 as usize).map_or(NOBODY, |entry| &entry.watchers)
@@ -170,21 +170,21 @@ impl Paths {
         self.entries.iter().filter(|entry| !entry.watchers.is_empty()).map(|entry| (&*entry.path, &entry.watchers))
     }
 
-    /// Forgets the path of a slot that nobody watches any more.
+    /// Removes the path of a slot if it has no watchers.
     pub(super) fn release_if_unwatched(&mut self, slot: PathSlot) {
         if self.watchers(slot).is_empty() {
             self.release(Place { slot, hash: self.hash(self.path(slot)) });
         }
     }
 
-    /// Forgets a path that nobody watches any more.
+    /// Removes a path that has no watchers.
     pub(super) fn release(&mut self, place: Place) {
         self.unlink(place);
         let slot = place.slot;
         self.entries[slot.0 as usize].path = Box::default();
         self.reusable.push(slot);
         if self.is_empty() {
-            // The end of a crowd: nothing is worth keeping.
+            // The last watch is gone, so release all memory.
             *self = Self { hasher: self.hasher.clone(), ..Self::new(0) };
         } else if self.index.len() > INDEX_MIN && self.len() * 8 < self.index.len() {
             self.rebuild(self.index.len() / 2);
@@ -207,7 +207,7 @@ impl Paths {
             assert!(self.index[at].slot != NO_SLOT, "the slot of a watched path is not in the index");
             at = (at + 1) & mask;
         }
-        // Whoever stands behind and would have liked this place or one before it moves up.
+        // Backward shift: move a later entry into the gap if its home position is at or before the gap.
         let mut behind = at;
         loop {
             behind = (behind + 1) & mask;
@@ -235,9 +235,9 @@ const fn upper_half(hash: u64) -> u32 {
     (hash >> 32) as u32
 }
 
-/// The path above, up to the root.
+/// The parent path. `None` for the root.
 fn parent(path: &str) -> Option<&str> {
-    // By bytes: most paths are short, and `rfind` would prepare for long ones.
+    // Scan bytes directly: most paths are short, and `rfind` has setup costs that only pay off for long ones.
     match path.bytes().rposition(|byte| byte == b'/')? {
         0 if path.len() > 1 => Some("/"),
         0 => None,

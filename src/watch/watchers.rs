@@ -1,4 +1,4 @@
-//! The watchers of one path: words, each a watcher above and the modes of its watch below, sorted by watcher.
+//! The watchers of one path, as words sorted by watcher. The high bits hold the watcher and the low bits its modes.
 //!
 //! Invariants: sorted, no watcher twice, and no word without a mode except between [`Watchers::clear`] and
 //! [`Watchers::sweep`].
@@ -14,7 +14,6 @@ const _: () = assert!(Watcher::MAX << MODE_BITS | ALL == FREE, "the free marker 
 impl Watchers {
     pub(super) const NONE: Self = Self(Words::NONE);
 
-    /// All of them.
     pub(super) fn words(&self) -> impl Iterator<Item = u32> {
         self.0.as_slice().iter().copied()
     }
@@ -32,7 +31,7 @@ impl Watchers {
         self.find(watcher).map_or(0, |at| self.0.as_slice()[at] & ALL)
     }
 
-    /// Adds modes; returns those before.
+    /// Adds modes and returns the previous ones.
     pub(super) fn add(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         match self.find(watcher) {
             Ok(at) => {
@@ -48,7 +47,7 @@ impl Watchers {
         }
     }
 
-    /// Takes modes away; returns what is left of the watcher's.
+    /// Removes modes and returns the remaining ones.
     pub(super) fn remove(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         let left = self.clear(watcher, modes);
         if left == 0 {
@@ -57,8 +56,8 @@ impl Watchers {
         left
     }
 
-    /// Takes modes away, and leaves a word with none where it is. [`Self::sweep`] has to follow, and nothing but more of these
-    /// comes between.
+    /// Removes modes but keeps the word even if none remain. Call [`Self::sweep`] before any other kind of
+    /// modification.
     pub(super) fn clear(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         let at = self.find(watcher).expect("only a watcher's own modes are taken away");
         let word = &mut self.0.as_mut_slice()[at];

@@ -1,11 +1,11 @@
-//! A list of words that is mostly short: up to four lie in place, more on the heap, and the whole is no bigger than a vector.
+//! A small vector of `u32`. Up to four values are stored inline and more on the heap. It is no larger than a `Vec`.
 
-/// How many lie in place.
+/// The inline capacity.
 pub(super) const FEW: usize = 4;
-/// A free place among the few. Never a word of a list.
+/// Marks an unused inline position. It cannot be stored as a value.
 pub(super) const FREE: u32 = u32::MAX;
 
-/// Invariant: among the few, the free places are behind the others.
+/// Invariant: in `Few`, the unused positions come last.
 #[derive(Clone, Debug)]
 pub(super) enum Words {
     Few([u32; FEW]),
@@ -59,7 +59,7 @@ impl Words {
         self.insert(self.as_slice().len(), word);
     }
 
-    /// Takes out what is behind the first `kept`. Those that lie in place go together, whatever `kept` is.
+    /// Removes and returns the values after the first `kept`. An inline list is taken whole, regardless of `kept`.
     pub(super) fn take_behind(&mut self, kept: usize) -> Self {
         match self {
             Self::Many(words) if kept > 0 => Self::Many(words.split_off(kept.min(words.len()))),
@@ -67,7 +67,7 @@ impl Words {
         }
     }
 
-    /// Keeps what `keep` says, in its order, and gives memory back that is not needed any more.
+    /// Keeps the values that `keep` accepts, in order, and releases excess capacity.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(u32) -> bool) {
         match self {
             Self::Few(words) => {
@@ -78,7 +78,8 @@ impl Words {
             }
             Self::Many(words) => {
                 words.retain(|word| keep(*word));
-                // Half of what fits in place, so that a list around the limit does not go to and fro.
+                // Move inline only at half the inline capacity, so that a list near the limit does not switch back and
+                // forth.
                 if words.len() <= FEW / 2 {
                     let mut few = [FREE; FEW];
                     few[..words.len()].copy_from_slice(words);
