@@ -1,8 +1,9 @@
-//! Which sets of servers decide: majority, and groups with weights.
+//! Quorum rules: simple majority, and groups with weights.
 //!
-//! The one property on which everything rests: two quorums of one configuration share a server. Sources: `QuorumMaj`,
-//! `QuorumHierarchical`, and `SyncedLearnerTracker`, which lets only voting members into the sets that are counted; here the
-//! caller says who votes, so that no set from elsewhere can hold anyone else.
+//! Safety depends on one property: any two quorums of a configuration share a server.
+//!
+//! Sources: `QuorumMaj`, `QuorumHierarchical` and `SyncedLearnerTracker`, which counts only voting members. Here the
+//! caller passes the voters to every check, so a non-voter can never be counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +24,8 @@ pub enum Quorums {
 }
 
 impl Quorums {
-    /// The weight of a server: it may lead if this is not 0. Majority gives everyone 1; a hierarchy gives 0 to a server that
-    /// it does not name (Apache's server fails with a null pointer there).
+    /// The weight of a server. A server with weight 0 cannot lead. With majority quorums every weight is 1. In a
+    /// hierarchy an unlisted server has weight 0 (Apache throws a null pointer exception).
     pub fn weight(&self, id: ServerId) -> i64 {
         match self {
             Self::Majority => 1,
@@ -32,10 +33,10 @@ impl Quorums {
         }
     }
 
-    /// Whether those of `acks` that are among the `voters` decide.
+    /// Whether the `voters` among `acks` form a quorum.
     ///
-    /// In a hierarchy a group counts by the weight of all that it names, voter or not, and a group of weight 0 does not count
-    /// at all: not among those that agree, and not in the number of groups.
+    /// In a hierarchy, a group's total weight includes all its servers, even non-voters. A group with weight 0 is
+    /// ignored, also when counting the groups.
     pub fn contains_quorum(&self, voters: &BTreeSet<ServerId>, acks: impl IntoIterator<Item = ServerId>) -> bool {
         let acks: BTreeSet<_> = acks.into_iter().filter(|id| voters.contains(id)).collect();
         match self {
@@ -91,7 +92,7 @@ mod tests {
             (&[1, 2, 3], &[1], false),
             (&[1, 2, 3, 4], &[1, 2], false),
             (&[1, 2, 3, 4], &[1, 2, 4], true),
-            // Who does not vote does not count, and nobody counts twice.
+            // Non-voters and duplicates do not count.
             (&[1, 2, 3], &[1, 4, 5], false),
             (&[1, 2, 3], &[1, 1, 1], false),
             (&[1], &[1], true),
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn weight_0_never_decides_and_a_group_of_weight_0_is_no_group() {
         let (quorums, voters) = hierarchy(&[&[1, 2, 3], &[4, 5, 6], &[7, 8, 9]], &[(7, 0), (8, 0), (9, 0), (6, 0)]);
-        // Two groups are left, so both have to agree; in the second 4 and 5 are all the weight.
+        // Two groups remain, so both must agree. Servers 4 and 5 hold all the weight of the second.
         assert!(quorums.contains_quorum(&voters, list(&[1, 2, 4, 5])));
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 7, 8, 9])));
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 4, 6])));
@@ -134,7 +135,7 @@ mod tests {
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 3])));
     }
 
-    /// The property that everything rests on, over all pairs of sets of all small hierarchies with these weights.
+    /// Checks quorum intersection for all pairs of sets in all small hierarchies with these weights.
     #[test]
     fn any_two_quorums_share_a_server() {
         for weights in [vec![], vec![(1, 0)], vec![(1, 3), (4, 0)], vec![(5, 0), (6, 0)], vec![(2, 2), (3, 5)]] {

@@ -1,51 +1,51 @@
-//! What a request to reconfigure makes of a configuration: members that join and leave, or all members anew.
+//! Applies a `reconfig` request to a configuration, either incrementally or by replacing all members.
 //!
-//! Pure text work, with the checks of `PrepRequestProcessor` in their order and with its two kinds of refusal: arguments that
-//! are wrong, and numbers at which Apache's parser throws what nobody catches (answered as a request that cannot be read).
-//! Whether the moment, the client and the servers allow the change is the business of the rooms above.
+//! The checks and their order follow `PrepRequestProcessor`, which fails in two ways. It rejects bad arguments, and its
+//! parser throws an uncaught exception on a malformed number, which the client sees as a marshalling error. Higher
+//! layers check for a pending change, the client's permissions and the available servers.
 
 use super::arithmetic::Quorums;
 use super::member::{HostPort, Member, QuorumErrorKind};
 use super::membership::Membership;
 use crate::ids::ServerId;
 
-/// A change that is asked for.
+/// A requested membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change<'a> {
-    /// These are all members from now on: lines as of a configuration, or separated by commas.
+    /// Replaces all members. The configuration lines are separated by newlines or commas.
     All(&'a str),
-    /// Some come or change their role or addresses, some go.
+    /// An incremental change: servers join, leave, or change their role or addresses.
     Some {
         /// `server.N=...`, separated by commas; each with a client address.
         joining: Option<&'a str>,
-        /// Numbers, separated by commas. Those that are no members are passed over.
+        /// Comma-separated server ids. Ids of non-members are ignored.
         leaving: Option<&'a str>,
     },
 }
 
-/// What every configuration of this ensemble has to keep to.
+/// The constraints on every configuration of this ensemble.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ChangeRules {
-    /// `standaloneEnabled`: an ensemble cannot shrink to one voter, as a server alone is no ensemble then.
+    /// `standaloneEnabled`: the ensemble cannot shrink to one voter, because a single server would run standalone.
     pub standalone_enabled: bool,
     /// `multiAddress.enabled`.
     pub multi_address: bool,
 }
 
-/// Why it makes none.
+/// Why a change was rejected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChangeRefused {
-    /// What is asked for is no configuration, or none that may be.
+    /// The requested configuration is malformed or not allowed.
     Arguments(String),
-    /// A number is none.
+    /// A number cannot be parsed.
     Number(String),
 }
 
 impl Membership {
-    /// The configuration that `change` makes of this one; it has `version`.
+    /// Returns this configuration with `change` applied and the given `version`.
     ///
     /// # Errors
-    /// If there is none.
+    /// If the change or the resulting configuration is invalid.
     pub fn changed(&self, change: &Change<'_>, version: i64, rules: ChangeRules) -> Result<Self, ChangeRefused> {
         let changed = match *change {
             Change::All(text) => Self::all_anew(text)?,
@@ -65,7 +65,7 @@ impl Membership {
         let text = text.replace(',', "\n");
         Self::parse_text(&text).map_err(|error| match error.kind {
             QuorumErrorKind::Number => ChangeRefused::Number(error.problem),
-            // Observers without voters fail in Apache's parser, nobody at all behind it.
+            // In Apache, a list of only observers fails in the parser. An empty list fails in a later check.
             QuorumErrorKind::NoVoter if text.contains("server.") => ChangeRefused::Number(error.problem),
             _ => ChangeRefused::Arguments(error.problem),
         })
@@ -107,7 +107,7 @@ fn arguments(problem: impl Into<String>) -> ChangeRefused {
     ChangeRefused::Arguments(problem.into())
 }
 
-/// As `StringUtils.split` of Apache: trimmed, and none of them empty.
+/// Like Apache's `StringUtils.split`: trims the parts and drops empty ones.
 fn words(text: &str, separator: char) -> impl Iterator<Item = &str> {
     text.split(separator).map(str::trim).filter(|word| !word.is_empty())
 }
@@ -116,8 +116,8 @@ fn number(text: &str) -> Result<i64, ChangeRefused> {
     text.parse().map_err(|_| ChangeRefused::Number(format!("\"{text}\" is not a number")))
 }
 
-/// Whether two members name one address, of whatever port of theirs. Wildcards and the loopback do not count, as Apache has it:
-/// several servers on one machine are for tests.
+/// Whether two members use the same host and port, for any purpose. As in Apache, wildcard and loopback addresses are
+/// ignored: tests run several servers on one machine.
 fn shares_address(one: &Member, other: &Member) -> bool {
     let mine: Vec<_> = own_addresses(one).collect();
     own_addresses(other).any(|address| mine.contains(&address))
@@ -161,12 +161,12 @@ mod tests {
         let one_more = "server.1=a:1:2:participant;0.0.0.0:3\nserver.3=c:1:2:participant;0.0.0.0:3\n\
                         server.4=d:1:2:observer;0.0.0.0:9\nversion=100000005";
         assert_eq!(some("server.4=d:1:2:observer;9", "2").unwrap(), one_more);
-        // Who is a member already changes; who leaves and joins is changed; numbers of nobody are passed over.
+        // An existing member that joins is updated, even if it also leaves. Unknown ids are ignored.
         let changed = some(" server.2 = b:1:2:observer;3 ,, ", "2,77,").unwrap();
         assert!(changed.contains("server.2=b:1:2:observer;0.0.0.0:3\n"), "{changed}");
-        // Nothing at all is a change, too: a new version.
+        // An empty change still creates a new version.
         assert!(some("", "").unwrap().ends_with("server.3=c:1:2:participant;0.0.0.0:3\nversion=100000005"));
-        // The key's last part counts, whatever stands before it.
+        // Only the last part of the key matters.
         assert!(some("x.4=d:1:2;9", "").unwrap().contains("server.4=d:1:2:participant"));
     }
 

@@ -1,13 +1,12 @@
-//! The order in which a `java.util.HashMap` with whole numbers as keys lists its entries.
+//! The iteration order of a `java.util.HashMap` with integer keys.
 //!
-//! Apache's text of a configuration lists the members in that order: 1, 2, 3 for small numbers, but 17 before 2 among three
-//! servers. Where two numbers fall into one bucket of the table, Java lists the one that was put in first; which that was
-//! depends on all the lines of a zoo.cfg, so here it is the smaller one. Nothing depends on it but the look of the text: each
-//! server reads it into a map.
+//! Apache's configuration text lists members in this order: 1, 2, 3 for small ids, but 17 before 2 among three servers.
+//! Within a bucket Java uses insertion order, which depends on all lines of zoo.cfg. Here the smaller id comes first.
+//! The order is only cosmetic, because every server parses the text into a map.
 
-/// The table's size before anything is put in.
+/// The initial table size.
 const TABLE_MIN: usize = 16;
-/// A bucket that grows past so many entries makes a table of fewer than `TREE_TABLE_MIN` buckets double.
+/// A table with fewer than `TREE_TABLE_MIN` buckets doubles when a bucket exceeds this many entries.
 const BUCKET_MAX: usize = 8;
 const TREE_TABLE_MIN: usize = 64;
 
@@ -17,7 +16,7 @@ fn hash(key: i64) -> usize {
     (folded ^ folded >> 16) as usize
 }
 
-/// `keys`, ascending and each once, in the order of a HashMap into which they were put one after another.
+/// Returns `keys` in the order of a HashMap that they were inserted into. They must be ascending and unique.
 pub(super) fn java_order(keys: impl IntoIterator<Item = i64>) -> Vec<i64> {
     let keys: Vec<_> = keys.into_iter().collect();
     debug_assert!(keys.is_sorted());

@@ -12,11 +12,11 @@ use thiserror::Error;
 use crate::ids::ServerId;
 use crate::wire::election::is_wildcard;
 
-/// What is wrong with the description of a member or of a configuration, and what to do about it.
+/// An error in a member or configuration definition, with advice on how to fix it.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{problem}; {advice}")]
 pub struct QuorumError {
-    /// What kind of mistake it is.
+    /// The error category.
     pub kind: QuorumErrorKind,
     /// What is wrong.
     pub problem: String,
@@ -24,16 +24,16 @@ pub struct QuorumError {
     pub advice: String,
 }
 
-/// Kinds of mistakes, as far as somebody tells them apart.
+/// The error categories that callers distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QuorumErrorKind {
     /// A statement is not well formed.
     Form,
     /// Two statements contradict each other.
     Conflict,
-    /// The number of a server, group or weight is none: Apache's server throws another exception there.
+    /// A server id, group id or weight is not a number. Apache throws a different exception for this.
     Number,
-    /// Nobody votes.
+    /// The configuration has no voting member.
     NoVoter,
 }
 
@@ -72,8 +72,8 @@ impl fmt::Display for HostPort {
 }
 
 impl HostPort {
-    /// An IPv6 address gets Java's form at once. Members tell each other the configuration in this form, and a server that found another
-    /// spelling in its own file would believe that the leader has moved.
+    /// Normalizes an IPv6 address to Java's form, which members use to exchange configurations. With a different
+    /// spelling in its own file, a server would conclude that the leader has moved.
     fn of_member(host: &str, port: u16) -> Self {
         let written = Self { host: host.to_owned(), port };
         Self { host: written.java_host(), port }
@@ -100,7 +100,7 @@ impl HostPort {
         Self { host: self.java_host(), port: self.port }.to_string()
     }
 
-    /// Whether only this machine reaches it, as far as the text shows. Names other than `localhost` are not looked up.
+    /// Whether the host is a loopback address or `localhost`. Other names are not resolved.
     pub fn is_loopback(&self) -> bool {
         match self.host.parse::<IpAddr>() {
             Ok(address) => address.to_canonical().is_loopback(),
@@ -108,7 +108,7 @@ impl HostPort {
         }
     }
 
-    /// Whether it names every address of a machine instead of one.
+    /// Whether the host is a wildcard address such as `0.0.0.0`.
     pub fn is_wildcard(&self) -> bool {
         is_wildcard(&self.host)
     }
@@ -156,13 +156,13 @@ pub struct PeerAddress {
 /// One `server.N`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its N.
+    /// The N of `server.N`.
     pub id: ServerId,
     /// Its addresses, more than one only with `multiAddress.enabled`. Never empty.
     pub addresses: Vec<PeerAddress>,
     /// Its role.
     pub peer_type: PeerType,
-    /// Where clients connect, if it says so itself; host `0.0.0.0` if it names a port only.
+    /// The client address, if the line has one. The host is `0.0.0.0` if only a port is given.
     pub client: Option<HostPort>,
     /// Where clients connect with TLS.
     pub secure_client: Option<HostPort>,
@@ -233,8 +233,8 @@ impl Member {
         })
     }
 
-    /// Whether this server has other addresses in `other`. None if one of the two names no host, as a server's own line often does in a
-    /// container.
+    /// Whether this server has no quorum address in common with `other`. `None` if either uses a wildcard host, as a
+    /// server's own line often does in a container.
     pub(super) fn has_moved(&self, other: &Self) -> Option<bool> {
         let places = |member: &Self| -> Vec<(String, u16)> {
             let quorum = member.addresses.iter().map(|address| &address.quorum);
@@ -251,7 +251,7 @@ impl Member {
     }
 }
 
-/// The value of `server.N` as `QuorumServer.toString` writes it: addresses sorted by host, the role always said.
+/// The value of `server.N` as `QuorumServer.toString` writes it: addresses sorted by host, with an explicit role.
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut addresses: Vec<_> = self
@@ -280,7 +280,7 @@ fn port(text: &str) -> Result<u16, String> {
     text.trim().parse().map_err(|_| format!("\"{text}\" is not a port"))
 }
 
-/// Splits at colons, an IPv6 host in brackets being one word.
+/// Splits at colons, but keeps a bracketed IPv6 host together.
 fn host_and_port(text: &str) -> Result<Vec<&str>, String> {
     let text = text.trim();
     let Some(inner) = text.strip_prefix('[') else {

@@ -1,9 +1,12 @@
-//! One configuration of the ensemble: its members, how they decide, and its version; to Apache's text and back.
+//! An ensemble configuration (members, quorum rule and version) and its conversion to and from Apache's text format.
 //!
-//! The text is what Apache calls `QuorumVerifier.toString`: it is in every notification, in NEWLEADER and in the znode
-//! `/zookeeper/config`. A member of an ensemble with the same lines writes the same bytes. Invariants of a [`Membership`]
-//! that was read here or by `config`: at least one participant, at most [`MEMBERS_MAX`] members, and in a hierarchy a group
-//! and a weight for every participant. Sources: `QuorumMaj`, `QuorumHierarchical`, `QuorumPeerConfig.parseDynamicConfig`.
+//! The text is Apache's `QuorumVerifier.toString`. It appears in every election notification, in NEWLEADER and in
+//! `/zookeeper/config`. Members with the same configuration lines write the same bytes.
+//!
+//! A [`Membership`] parsed here or by `config` has at least one participant and at most [`MEMBERS_MAX`] members. In a
+//! hierarchy, every participant has a group and a weight.
+//!
+//! Sources: `QuorumMaj`, `QuorumHierarchical`, `QuorumPeerConfig.parseDynamicConfig`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -13,13 +16,13 @@ use super::java_order::java_order;
 use super::member::{Member, QuorumError, QuorumErrorKind, java_split};
 use crate::ids::{ServerId, Zxid};
 
-/// Most members that a configuration may name. Server ids above 254 collide in session ids, so more could not be served.
+/// The maximum number of members. Server ids above 254 collide in session ids, so more cannot be supported.
 pub const MEMBERS_MAX: usize = 255;
 
-/// Longest text of a configuration that is read, in bytes: a frame of the election port has no room for a longer one.
+/// The maximum length of a configuration text in bytes. A longer one does not fit in an election frame.
 pub const TEXT_MAX: usize = 512 * 1024;
 
-/// All members, and which sets of them decide.
+/// The members of an ensemble and their quorum rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
     /// By id.
@@ -31,7 +34,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Puts together what was read; gives the weight 1 to participants of a hierarchy that have none.
+    /// Builds a configuration from parsed parts. In a hierarchy, a participant's weight defaults to 1.
     ///
     /// # Errors
     /// If there are too many members, or a participant of a hierarchy has no group.
@@ -53,12 +56,12 @@ impl Membership {
         Ok(Self { members, quorums, version })
     }
 
-    /// The members that vote, by id.
+    /// The voting members, ordered by id.
     pub fn participants(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| member.is_participant())
     }
 
-    /// The members that only follow, by id.
+    /// The non-voting members, ordered by id.
     pub fn observers(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| !member.is_participant())
     }
@@ -68,12 +71,12 @@ impl Membership {
         self.members.get(&id).is_some_and(Member::is_participant)
     }
 
-    /// The weight of a server in an election: 0 may never lead.
+    /// The weight of a server in an election. A server with weight 0 cannot lead.
     pub fn weight(&self, id: ServerId) -> i64 {
         self.quorums.weight(id)
     }
 
-    /// Whether these servers decide; those that do not vote are not counted.
+    /// Whether these servers form a quorum. Non-voters are not counted.
     pub fn contains_quorum(&self, acks: impl IntoIterator<Item = ServerId>) -> bool {
         let voters: BTreeSet<_> = self.participants().map(|member| member.id).collect();
         self.quorums.contains_quorum(&voters, acks)
@@ -84,14 +87,16 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a reconfiguration made this version. The first leader gives a configuration that operators wrote the start of its epoch
-    /// as a version (ZOOKEEPER-1783), and older leaders of Apache do so although `reconfigEnabled` is false: that changes no member.
+    /// Whether a reconfiguration created this version. The first leader assigns the start of its epoch as the version
+    /// of a hand-written configuration (ZOOKEEPER-1783), which changes no member. Older Apache leaders do so even if
+    /// `reconfigEnabled` is false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }
 
-    /// Whether `other` is of an ensemble at another place, as data that was copied or restored to other machines has it: server `my_id`
-    /// has other addresses there. If its own line names no host, all the others have.
+    /// Whether `other` describes an ensemble at different addresses, as happens when data is copied or restored to
+    /// other machines. Compares the addresses of server `my_id`. If its line has a wildcard host, all other servers
+    /// must have moved.
     pub fn has_moved(&self, my_id: ServerId, other: &Self) -> bool {
         let moves = |id: &ServerId| self.members.get(id)?.has_moved(other.members.get(id)?);
         moves(&my_id).unwrap_or_else(|| {
@@ -100,7 +105,7 @@ impl Membership {
         })
     }
 
-    /// Apache's text of it: a line for each member, group and weight, then `version=` in hexadecimal without a line end.
+    /// Formats Apache's text: a line per member, group and weight, then `version=` in hexadecimal without a newline.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for id in java_order(self.members.keys().map(|id| id.0)) {
@@ -122,10 +127,11 @@ impl Membership {
         text
     }
 
-    /// Reads Apache's text: lines of `key=value` (blanks around and `:` for `=` as in a Properties file), comments allowed.
+    /// Parses Apache's text of `key=value` lines. As in a Properties file, whitespace, comments and `:` for `=` are
+    /// allowed.
     ///
     /// # Errors
-    /// If a line is not one of those that make a configuration, or they contradict each other, or nobody votes.
+    /// If a line is invalid, lines contradict each other, or there is no voting member.
     pub fn parse_text(text: &str) -> Result<Self, QuorumError> {
         if text.len() > TEXT_MAX {
             return Err(QuorumError::form(
@@ -143,7 +149,7 @@ impl Membership {
             let (key, rest) = line.split_at(end);
             let rest = rest.trim_start_matches([' ', '\t', '\x0c']);
             let value = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-            // As in a Properties file the last line of a key counts.
+            // As in a Properties file, the last value of a key wins.
             lines.insert(key, value.trim());
         }
         let mut members = BTreeMap::new();

@@ -1,15 +1,15 @@
-//! Who the members of the ensemble are, and which sets of them decide.
+//! Ensemble membership and quorum rules.
 //!
-//! [`Membership`] is one configuration: what `server.N`, `group.N` and `weight.N` say, with a version. It is what Apache's
-//! source calls a QuorumVerifier: election, broadcast and the znode `/zookeeper/config` all mean the same object, so it
-//! lives below them. Its text form crosses the wire (notifications, NEWLEADER, the data of the config znode); the reading of
-//! zoo.cfg with its error texts stays with `config`.
+//! [`Membership`] is one versioned configuration, defined by `server.N`, `group.N` and `weight.N`. Apache calls it a
+//! QuorumVerifier. Election, broadcast and `/zookeeper/config` all use it, so it is in a layer below them. Its text
+//! form is sent in notifications, in NEWLEADER and as the data of the config znode. The `config` module parses zoo.cfg
+//! and reports errors in it.
 //!
 //! - `member`: one `server.N`.
-//! - `arithmetic`: which sets are quorums; pure numbers, nothing else.
-//! - `membership`: all members, to text and back.
-//! - `change`: what a request to reconfigure makes of them.
-//! - `java_order`: the order in which Java lists the members, which the text has to follow.
+//! - `arithmetic`: which sets of servers are quorums.
+//! - `membership`: a whole configuration and its text format.
+//! - `change`: applying a `reconfig` request.
+//! - `java_order`: Java's member order, which the text must follow.
 
 mod arithmetic;
 mod change;
