@@ -1,5 +1,5 @@
-//! Figures of Apache's server about parts that this server does not have. Dashboards and checks expect the names; nothing of the kind ever
-//! happens here, so their values are zero.
+//! Apache metrics for components that this server does not have. Dashboards and checks expect the names, so they are
+//! reported as zero.
 
 /// Counters and gauges.
 pub(super) const COUNTERS: &[&str] = &[

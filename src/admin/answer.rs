@@ -1,8 +1,8 @@
-//! The texts.
+//! Formats the responses to four-letter commands.
 //!
 //! Sources: the classes of `org.apache.zookeeper.server.command`, `ServerStats`, `ServerCnxn.dumpConnectionInfo`,
-//! `ExpiryQueue.dump`, `DataTree.dumpEphemerals`, `WatchManager`, `ZooKeeperServer.dumpConf` and `dumpMonitorValues`. Shapes
-//! were compared byte by byte with a running server. Where Java's order is that of a hash table, ours is sorted.
+//! `ExpiryQueue.dump`, `DataTree.dumpEphemerals`, `WatchManager`, `ZooKeeperServer.dumpConf` and `dumpMonitorValues`.
+//! The formats were compared byte by byte with a running server. Output that Java lists in hash order is sorted here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
@@ -17,7 +17,7 @@ use crate::ids::SessionId;
 use crate::latency::{Histogram, Stage};
 use crate::wire::op::OpCode;
 
-/// Which costly parts of a [`Status`] a word looks at. `server`, `about` and `trace_mask` are always to be filled.
+/// The expensive parts of a [`Status`] that a command uses. `server`, `about` and `trace_mask` are always required.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// `connections`.
@@ -36,7 +36,7 @@ pub struct Needs {
     pub digests: bool,
 }
 
-/// What has to be gathered for `word`.
+/// The status that the server must collect for a command.
 pub fn needs(word: Word) -> Needs {
     let nothing = Needs::default();
     match word {
@@ -58,12 +58,12 @@ pub fn needs(word: Word) -> Needs {
     }
 }
 
-/// The answer to a word that the whitelist does not have. The connection is closed behind it.
+/// The response to a command that is not whitelisted. The connection is closed afterwards.
 pub fn answer_not_allowed(word: Word) -> String {
     format!("{} is not executed because it is not in the whitelist.\n", word.name())
 }
 
-/// The answer of a server that is not serving (yet, or any more); `trace_mask` as in [`Status`].
+/// The response while the server is not serving requests. The trace mask still comes from [`Status`].
 pub fn answer_not_serving(word: Word, status: &Status) -> String {
     const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
     match word {
@@ -74,7 +74,7 @@ pub fn answer_not_serving(word: Word, status: &Status) -> String {
     }
 }
 
-/// The answer of a server that is serving. The connection is closed behind it.
+/// The response while the server is serving requests. The connection is closed afterwards.
 pub fn answer(word: Word, status: &Status) -> String {
     let mut text = String::new();
     let out = &mut text;
@@ -129,7 +129,7 @@ pub fn answer(word: Word, status: &Status) -> String {
     text
 }
 
-/// Appends; a `String` refuses nothing.
+/// Appends formatted text. Writing to a `String` cannot fail.
 fn put(out: &mut String, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("a String takes everything");
 }
@@ -138,7 +138,7 @@ fn line(out: &mut String, name: &str, value: impl Display) {
     put(out, format_args!("{name}{value}\n"));
 }
 
-/// A heading and its members, each behind a tab.
+/// Appends a heading and one tab-indented line per member.
 fn group<T: Display>(out: &mut String, heading: std::fmt::Arguments<'_>, members: impl IntoIterator<Item = T>) {
     put(out, format_args!("{heading}\n"));
     for member in members {
@@ -177,7 +177,7 @@ fn conf(out: &mut String, status: &Status) {
         line(out, "electionPort=", member.election_port);
         line(out, "quorumPort=", member.quorum_port);
         line(out, "peerType=", u8::from(member.is_observer));
-        // No line end behind the configuration, as in Apache's server.
+        // As in Apache, no newline follows the configuration.
         put(out, format_args!("membership: \n{}", member.membership));
     }
 }
@@ -261,7 +261,7 @@ fn dump(out: &mut String, status: &Status) {
     let sessions = &status.sessions;
     out.push_str("SessionTracker dump:\n");
     if let Some(learner) = status.ensemble.as_ref().filter(|ensemble| ensemble.leader.is_none()) {
-        // Only the leader watches over sessions.
+        // Only the leader tracks session expiry.
         put(out, format_args!("Global Sessions({}):\n", learner.global_sessions.len()));
         for (session, timeout_ms) in &learner.global_sessions {
             put(out, format_args!("{session}\t{timeout_ms}ms\n"));
@@ -353,7 +353,7 @@ fn srvr(out: &mut String, status: &Status, with_clients: bool) {
     }
 }
 
-/// The average of microseconds, in milliseconds.
+/// Averages microsecond values and formats the result in milliseconds.
 fn average_ms(tally: &Tally) -> String {
     java::average(tally.sum, tally.count.saturating_mul(1000))
 }
@@ -385,7 +385,7 @@ fn mntr(out: &mut String, status: &Status) {
             tell("last_proposal_size", &last);
             tell("min_proposal_size", &min);
             tell("max_proposal_size", &max);
-            // Ours: Apache's nearest is the length of a queue.
+            // Not an Apache metric. The closest equivalent there is a queue length.
             for (learner, lag) in &ensemble.lags {
                 tell(&format!("{learner}_learner_lag"), lag);
             }
@@ -463,7 +463,7 @@ fn summary_with_percentiles(out: &mut String, name: &str, values: &Histogram) {
     }
 }
 
-/// The six lines of a latency of ours.
+/// The six lines of a latency that only this server reports.
 fn microseconds(out: &mut String, name: std::fmt::Arguments<'_>, values: Option<&Histogram>) {
     let tally = values.map_or_else(Tally::default, |values| *values.tally());
     put(out, format_args!("zk_{name}_avg\t{}\n", java::average(tally.sum, tally.count)));

@@ -1,14 +1,14 @@
-//! What the server counts and measures, under Apache's names.
+//! Server metrics, under Apache's names.
 //!
-//! Each thread keeps [`Figures`] of its own and nobody waits for anybody: for an answer they are merged. Latencies are taken
-//! in microseconds and told in milliseconds, as Apache tells them; those of operations and stages are
-//! [`crate::latency`]'s.
+//! Each thread keeps its own [`Figures`], so recording never blocks. They are merged for a response. Latencies are
+//! recorded in microseconds and reported in milliseconds, as in Apache. Per-operation and per-stage latencies are in
+//! [`crate::latency`].
 
 pub use crate::latency::Tally;
 use crate::latency::{Histogram, Milestone, Stage, names};
 
 names! {
-    /// What only ever grows (until `srst`).
+    /// Counters, which only increase until `srst` resets them.
     Counter {
         /// Bytes of requests read.
         BytesReceived = "bytes_received_count",
@@ -22,9 +22,9 @@ names! {
         ConnectionsRejected = "connection_rejected",
         /// Connections that clients ended without closing their session.
         ConnectionsDropped = "connection_drop_count",
-        /// Handshakes that brought a session.
+        /// Handshakes that presented an existing session.
         ConnectionsRevalidated = "connection_revalidate_count",
-        /// Connections closed because they asked for no session in time.
+        /// Connections closed because they did not request a session in time.
         SessionlessConnectionsExpired = "sessionless_connections_expired",
         /// Sessions that expired.
         StaleSessionsExpired = "stale_sessions_expired",
@@ -34,7 +34,7 @@ names! {
         Prepared = "prep_processor_request_queued",
         /// Transactions that were committed under the present leader.
         Commits = "request_commit_queued",
-        /// TLS handshakes under way.
+        /// TLS handshakes in progress.
         TlsHandshakes = "outstanding_tls_handshake",
         /// Transactions sent to the log.
         SyncProcessorQueued = "sync_processor_request_queued",
@@ -42,37 +42,37 @@ names! {
         SlowSyncs = "fsync_threshold_exceed_count",
         /// Digests that did not agree with a transaction's.
         DigestMismatches = "digest_mismatches_count",
-        /// Connections closed because too many TLS handshakes went on.
+        /// Connections closed because too many TLS handshakes were in progress.
         TlsHandshakesExceeded = "tls_handshake_exceeded",
-        /// TLS handshakes that ended badly.
+        /// Failed TLS handshakes.
         UnsuccessfulHandshakes = "unsuccessful_handshake",
-        /// Failures that end the server.
+        /// Failures that shut down the server.
         UnrecoverableErrors = "unrecoverable_error_count",
         /// Snapshots that could not be written.
         SnapshotErrors = "snapshot_error_count",
-        /// Learners that the leader brought up to date with the records that they lacked.
+        /// Learners that the leader synchronized by sending the missing records.
         DiffSyncs = "diff_count",
-        /// Learners that the leader brought up to date with its whole state.
+        /// Learners that the leader synchronized by sending a snapshot.
         SnapSyncs = "snap_count",
-        /// Sessions that learners asked the leader about, because their clients came to them.
+        /// Sessions that learners revalidated with the leader for reconnecting clients.
         Revalidations = "revalidate_count",
         /// Transactions that the leader proposed.
         Proposals = "proposal_count",
         /// Transactions that a learner received.
         ProposalsReceived = "learner_proposal_received_count",
-        /// Committed transactions that a learner heard of.
+        /// Transactions whose commit a learner received.
         CommitsReceived = "learner_commit_received_count",
         /// Clients that named this ensemble (`EnsembleAuthenticationProvider`).
         EnsembleNamed = "ensemble_auth_success",
-        /// Clients that named another one.
+        /// Clients that named a different ensemble.
         OtherEnsembleNamed = "ensemble_auth_fail",
-        /// Clients whose name was not compared.
+        /// Clients whose ensemble name was not checked.
         EnsembleNotCompared = "ensemble_auth_skip",
     }
 }
 
 names! {
-    /// What has a size each time, told as average, least, most, count and sum.
+    /// Summaries, reported as average, minimum, maximum, count and sum.
     Measure {
         /// One sync of the log, microseconds.
         SyncTime = "fsynctime",
@@ -98,21 +98,21 @@ names! {
         NodeChangedWatches = "node_changed_watch_count",
         /// Watches fired by one NodeChildrenChanged.
         NodeChildrenWatches = "node_children_watch_count",
-        /// From the begin of an election to the moment when this server knew who is to lead, microseconds.
+        /// From the start of an election until this server knew the leader, microseconds.
         ElectionTime = "election_time",
-        /// From the begin of an election to the moment when this server served again, microseconds.
+        /// From the start of an election until this server served again, microseconds.
         UnavailableTime = "unavailable_time",
-        /// The same, if the server then led.
+        /// Like `UnavailableTime`, for elections that this server won.
         LeaderUnavailableTime = "leader_unavailable_time",
-        /// From the end of an election to the moment when this server served as a follower, microseconds.
+        /// From the end of an election until this server served as a follower, microseconds.
         FollowerSyncTime = "follower_sync_time",
-        /// The same as an observer.
+        /// Like `FollowerSyncTime`, for an observer.
         ObserverSyncTime = "observer_sync_time",
     }
 }
 
 impl Measure {
-    /// Whether it is taken in microseconds (and told in milliseconds).
+    /// Whether the value is recorded in microseconds and reported in milliseconds.
     pub const fn is_time(self) -> bool {
         matches!(
             self,
@@ -131,7 +131,7 @@ impl Measure {
 }
 
 names! {
-    /// Latencies, microseconds, told with percentiles besides.
+    /// Latencies in microseconds, reported as summaries with percentiles.
     Latency {
         /// A read, from its arrival to its answer.
         Read = "readlatency",
@@ -155,13 +155,13 @@ names! {
         WriteCommitted = "local_write_committed_time_ms",
         /// [`Stage::Answer`], of reads and writes together.
         ReadFinal = "read_final_proc_time_ms",
-        /// The same.
+        /// The same values as `ReadFinal`.
         WriteFinal = "write_final_proc_time_ms",
     }
 }
 
 impl Latency {
-    /// Latencies that Apache has, too, by our stage that measures them.
+    /// Apache's latency metrics, each with the stage that measures it here.
     pub const OF_STAGES: [(Self, Stage); 5] = [
         (Self::PrepQueue, Stage::Queue),
         (Self::SyncFlush, Stage::Sync),
@@ -170,7 +170,7 @@ impl Latency {
         (Self::WriteFinal, Stage::Answer),
     ];
 
-    /// The latency that tells of a milestone.
+    /// The latency metric of a milestone.
     pub const fn of(milestone: Milestone) -> Self {
         match milestone {
             Milestone::Proposed => Self::Proposed,
@@ -182,10 +182,10 @@ impl Latency {
     }
 }
 
-/// Figures of one thread, or of several merged.
+/// The metrics of one thread, or of several threads merged.
 ///
-/// A figure exists once somebody has declared or recorded it; one that nobody takes is not told, because a zero that nobody
-/// counted would be a lie.
+/// A metric exists once it is declared or recorded. Other metrics are not reported, because an unmeasured zero would be
+/// misleading.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     counters: [Option<u64>; Counter::ALL.len()],
@@ -194,7 +194,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// Figures in which these stand, at nothing yet.
+    /// Declares the given metrics, with zero values.
     pub fn of(counters: &[Counter], measures: &[Measure], latencies: &[Latency]) -> Self {
         let mut figures = Self::default();
         counters.iter().for_each(|&counter| figures.counters[counter as usize] = Some(0));
@@ -213,12 +213,12 @@ impl Figures {
         self.measures[measure as usize].get_or_insert_default().record(value);
     }
 
-    /// Adds what was recorded of a latency.
+    /// Merges recorded values into a latency.
     pub fn add_latency(&mut self, latency: Latency, values: &Histogram) {
         self.latencies[latency as usize].get_or_insert_default().merge(values);
     }
 
-    /// Adds another's figures.
+    /// Adds the metrics of `other`.
     pub fn merge(&mut self, other: &Self) {
         for (mine, others) in self.counters.iter_mut().zip(&other.counters) {
             if let Some(others) = others {
@@ -237,24 +237,24 @@ impl Figures {
         }
     }
 
-    /// Forgets all values (`srst`), not which figures there are.
+    /// Resets all values (`srst`). The metrics stay declared.
     pub fn reset(&mut self) {
         self.counters.iter_mut().flatten().for_each(|count| *count = 0);
         self.measures.iter_mut().flatten().for_each(|tally| *tally = Tally::default());
         self.latencies.iter_mut().flatten().for_each(Histogram::reset);
     }
 
-    /// A counter's value, if anybody counts it.
+    /// A counter's value. `None` if it was never declared or recorded.
     pub fn counter(&self, counter: Counter) -> Option<u64> {
         self.counters[counter as usize]
     }
 
-    /// A measure's values, if anybody takes it.
+    /// A summary's values. `None` if it was never declared or recorded.
     pub fn measure(&self, measure: Measure) -> Option<&Tally> {
         self.measures[measure as usize].as_ref()
     }
 
-    /// A latency's values, microseconds, if anybody takes it.
+    /// A latency's values in microseconds. `None` if it was never declared or recorded.
     pub fn latency(&self, latency: Latency) -> Option<&Histogram> {
         self.latencies[latency as usize].as_ref()
     }

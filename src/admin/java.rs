@@ -1,11 +1,11 @@
-//! How Java prints numbers, times and addresses, where that is part of an answer's shape.
+//! Java's formats for the numbers, times and addresses that appear in responses.
 
 use std::net::{IpAddr, SocketAddr};
 
 use crate::time::WallTime;
 
-/// `Double.toString` of `numerator / denominator`, rounded half up to four digits behind the point, as
-/// `AvgMinMaxCounter.getAvg` gives an average. Zero if there is nothing to divide by.
+/// `Double.toString` of `numerator / denominator`, rounded half up to four decimal places as in
+/// `AvgMinMaxCounter.getAvg`. Zero if the denominator is zero.
 pub(super) fn average(numerator: u64, denominator: u64) -> String {
     if denominator == 0 {
         return "0.0".to_owned();
@@ -18,7 +18,7 @@ pub(super) fn average(numerator: u64, denominator: u64) -> String {
 /// `Double.toString` of a number of ten-thousandths.
 fn double(ten_thousandths: u128) -> String {
     let (whole, fraction) = (ten_thousandths / 10_000, ten_thousandths % 10_000);
-    // Java writes below 10^-3 and from 10^7 on with an exponent.
+    // Java uses scientific notation below 10^-3 and from 10^7 up.
     if whole == 0 && (1..10).contains(&fraction) {
         return format!("{fraction}.0E-4");
     }
@@ -39,7 +39,7 @@ struct Civil {
     /// Days since 1970.
     days: i64,
     year: i64,
-    /// From 0.
+    /// January is 0.
     month: usize,
     day: i64,
     hour: i64,
@@ -88,7 +88,7 @@ pub fn iso_time(time: WallTime) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
 }
 
-/// `InetSocketAddress.toString` of a peer whose name was never asked for: `/10.0.0.1:4711`, `/[0:0:0:0:0:0:0:1]:4711`.
+/// `InetSocketAddress.toString` without a host name: `/10.0.0.1:4711`, `/[0:0:0:0:0:0:0:1]:4711`.
 pub(super) fn address(address: SocketAddr) -> String {
     match address.ip().to_canonical() {
         IpAddr::V4(ip) => format!("/{ip}:{}", address.port()),

@@ -1,9 +1,8 @@
-//! Answers to the operator: a server's status goes in, text comes out. No clock, no socket, no file.
+//! Four-letter commands: formats a server's status as text. This module does no I/O and reads no clock.
 //!
-//! [`answer()`] gives the very text that Apache's server gives for a four-letter word; [`needs`] says what of a [`Status`] the
-//! server has to gather for it. What a word changes (`crst`, `srst`, `stmk`) is the server's part: it does it before or
-//! after it sends the text. Figures about parts that this server does not
-//! have are zero; figures that it does not measure are left out.
+//! [`answer()`] returns the same text as Apache's server. [`needs`] lists the parts of a [`Status`] that the server
+//! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it
+//! sends the text. Metrics of components that this server lacks are zero. Metrics that it does not measure are omitted.
 
 mod absent;
 mod answer;

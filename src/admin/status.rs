@@ -1,4 +1,4 @@
-//! What there is to tell about a server. The server fills it, [`super::answer()`] tells it.
+//! Server status for four-letter commands. The server fills it in and [`super::answer()`] formats it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,14 +9,14 @@ use crate::latency::{Operations, Stages};
 use crate::time::WallTime;
 use crate::wire::op::OpCode;
 
-/// Everything that any word tells. [`super::needs`] says which parts a word looks at; the others may stay empty.
+/// The data for all commands. [`super::needs`] lists the parts that a command uses; the others may stay empty.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
-    /// The server as a whole: looked at by most words.
+    /// Overall status, used by most commands.
     pub server: ServerStatus,
-    /// `conf`, `envi`: what does not change while the server runs.
+    /// `conf`, `envi`: values that are constant while the server runs.
     pub about: About,
-    /// `cons`, `stat`, `dump`: all connections, the one that asks included.
+    /// `cons`, `stat`, `dump`: all connections, including the one that sent the command.
     pub connections: Vec<ConnectionStatus>,
     /// `dump`.
     pub sessions: SessionStatus,
@@ -25,21 +25,21 @@ pub struct Status {
     pub watches: BTreeMap<SessionId, BTreeSet<String>>,
     /// `mntr`.
     pub monitor: MonitorStatus,
-    /// `srvr`, `stat`, `mntr`, `dump`: what a member of an ensemble tells besides; `None` of a server that stands alone.
+    /// `srvr`, `stat`, `mntr`, `dump`: additional status of an ensemble member. `None` for a standalone server.
     pub ensemble: Option<EnsembleStatus>,
-    /// `dirs`, `conf`: bytes in the folder of the snapshots.
+    /// `dirs`, `conf`: bytes in the snapshot directory.
     pub data_dir_bytes: u64,
-    /// `dirs`, `conf`: bytes in the folder of the log.
+    /// `dirs`, `conf`: bytes in the log directory.
     pub log_dir_bytes: u64,
-    /// `envi`; `None` is left out.
+    /// `envi`; omitted if `None`.
     pub memory: Option<MemoryStatus>,
     /// `hash`: the tree's digest at every 128th zxid, oldest first, at most the last [`DIGESTS_MAX`].
     pub digests: Vec<(Zxid, u64)>,
-    /// `gtmk`, `stmk`: the mask, after `stmk` the new one. It has no effect but to be told.
+    /// `gtmk`, `stmk`: the trace mask (the new one for `stmk`). It is only reported and has no effect.
     pub trace_mask: i64,
 }
 
-/// What does not change while the server runs.
+/// Values that are constant while the server runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
     /// `conf`.
@@ -54,27 +54,27 @@ pub const DIGESTS_MAX: usize = 1024;
 /// A digest is kept at each zxid that is a multiple of this (`DataTree.DIGEST_LOG_INTERVAL`).
 pub const DIGEST_INTERVAL: i64 = 128;
 
-/// The mask before anyone sets it (`ZooTrace`'s default).
+/// The initial trace mask (`ZooTrace`'s default).
 pub const TRACE_MASK_DEFAULT: i64 = 306;
 
-/// What the server is doing.
+/// The server's current role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// It serves alone.
+    /// Not part of an ensemble.
     #[default]
     Standalone,
-    /// It leads.
+    /// Leads the ensemble.
     Leader,
-    /// It follows and votes.
+    /// Follows the leader and votes.
     Follower,
-    /// It follows without a vote.
+    /// Follows the leader without voting.
     Observer,
-    /// It has lost its ensemble and answers reads only.
+    /// Has lost contact with a quorum and serves only reads.
     ReadOnly,
 }
 
 impl Mode {
-    /// As `srvr` and `mntr` name it.
+    /// The name in `srvr` and `mntr`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Standalone => "standalone",
@@ -85,7 +85,7 @@ impl Mode {
         }
     }
 
-    /// As `mntr` tells what a member of an ensemble that serves is doing (`QuorumPeer.getDetailedPeerState`).
+    /// The `peer_state` that `mntr` reports for a serving ensemble member (`QuorumPeer.getDetailedPeerState`).
     pub(super) const fn peer_state(self) -> Option<&'static str> {
         match self {
             Self::Standalone => None,
@@ -100,34 +100,34 @@ impl Mode {
 /// The server as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerStatus {
-    /// What it is doing.
+    /// The current role.
     pub mode: Mode,
-    /// The client port that is really listened on.
+    /// The client port that is actually bound.
     pub client_port: u16,
     /// Latency of all requests, reads and writes, microseconds.
     pub latency: Tally,
-    /// Frames read, four-letter words included.
+    /// Frames read, including four-letter commands.
     pub packets_received: u64,
     /// Frames written.
     pub packets_sent: u64,
-    /// Open client connections, the one that asks included.
+    /// Open client connections, including the one that sent the command.
     pub connections: u64,
-    /// Requests under way.
+    /// Requests in progress.
     pub outstanding: u64,
     /// The last applied transaction.
     pub zxid: Zxid,
-    /// Znodes, those of the server itself included.
+    /// The number of znodes, including system znodes.
     pub node_count: u64,
 }
 
-/// What `conf` tells. -1 stands for "not set" as in Apache's server.
+/// The data for `conf`. As in Apache, -1 means "not set".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfStatus {
     /// The TLS port, -1 for none.
     pub secure_client_port: i32,
-    /// Absolute folder of the snapshots (`dataDir/zoo-1`).
+    /// Absolute path of the snapshot directory (`dataDir/zoo-1`).
     pub data_dir: String,
-    /// Absolute folder of the log (`dataLogDir/zoo-1`).
+    /// Absolute path of the log directory (`dataLogDir/zoo-1`).
     pub data_log_dir: String,
     /// `tickTime`, milliseconds.
     pub tick_ms: u32,
@@ -141,11 +141,11 @@ pub struct ConfStatus {
     pub listen_backlog: i32,
     /// `myid`, 0 for a single server.
     pub server_id: i64,
-    /// What a member of an ensemble tells besides.
+    /// Additional settings of an ensemble member.
     pub member: Option<MemberStatus>,
 }
 
-/// What `conf` tells of a member of an ensemble.
+/// The data for `conf` on an ensemble member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
     /// `initLimit`, ticks.
@@ -156,46 +156,46 @@ pub struct MemberStatus {
     pub election_port: u16,
     /// Where learners connect.
     pub quorum_port: u16,
-    /// Whether it only follows.
+    /// Whether the server is an observer.
     pub is_observer: bool,
     /// The configuration of the ensemble as text.
     pub membership: String,
 }
 
-/// What a member of an ensemble tells of its part.
+/// The status of an ensemble member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnsembleStatus {
     /// Servers that vote.
     pub quorum_size: u64,
-    /// Who leads, if an observer knows.
+    /// On an observer: the leader's id, if known.
     pub observer_master: Option<i64>,
     /// Elections begun since the server started.
     pub elections: u64,
     /// Transactions committed under the present leader.
     pub commits: u64,
-    /// Sessions and their timeouts in milliseconds, as one who does not watch over them knows them.
+    /// The sessions known to a learner, with their timeouts in milliseconds.
     pub global_sessions: BTreeMap<SessionId, i32>,
-    /// What a leader tells besides.
+    /// Set on the leader only.
     pub leader: Option<LeaderStatus>,
-    /// And for each of its learners, how many transactions it is behind.
+    /// On the leader: how many transactions each learner lags behind.
     pub lags: BTreeMap<i64, u64>,
 }
 
-/// What a leader tells.
+/// The status of a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaderStatus {
-    /// Servers that follow it, with a vote or without.
+    /// Followers and observers.
     pub learners: u64,
-    /// Those with a vote that are up to date.
+    /// Followers that are up to date.
     pub synced_followers: u64,
-    /// Those without that are.
+    /// Observers that are up to date.
     pub synced_observers: u64,
     /// `sync` requests that wait.
     pub pending_syncs: u64,
 
-    /// Since it leads, milliseconds.
+    /// Time as leader, milliseconds.
     pub uptime_ms: u64,
-    /// Bytes of the last, least and largest proposal; `None` before the first.
+    /// Bytes of the last, smallest and largest proposal; `None` before the first.
     pub proposal_size: Option<[u64; 3]>,
 }
 
@@ -211,11 +211,11 @@ impl LeaderStatus {
 pub struct ConnectionStatus {
     /// The client's address.
     pub peer: SocketAddr,
-    /// Whether the server waits for bytes of it; false while it is held back, and for the connection that asks.
+    /// Whether the server is reading from it. False under back-pressure, and for the connection that sent the command.
     pub reading: bool,
     /// Whether answers wait to be written.
     pub writing: bool,
-    /// Its requests under way.
+    /// Its requests in progress.
     pub queued: u64,
     /// Frames read.
     pub received: u64,
@@ -223,11 +223,11 @@ pub struct ConnectionStatus {
     pub sent: u64,
     /// Its session; `None` before it has one.
     pub session: Option<ConnectionSession>,
-    /// When it will be closed if nothing comes; `None` if it is not watched for that.
+    /// When it will be closed if it stays idle. `None` if it has no idle timeout.
     pub expires: Option<WallTime>,
 }
 
-/// What is told of a connection that has a session.
+/// Session details of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSession {
     /// The session.
@@ -250,23 +250,23 @@ pub struct ConnectionSession {
     pub latency: Tally,
 }
 
-/// What `dump` tells of sessions.
+/// The session data for `dump`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionStatus {
-    /// Sessions by the time at which they expire if nothing is heard of them (their bucket).
+    /// Sessions by expiry bucket: the time at which they expire if they stay idle.
     pub expiring: BTreeMap<WallTime, BTreeSet<SessionId>>,
     /// Ephemeral znodes by session.
     pub ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
 }
 
-/// What `mntr` tells besides [`ServerStatus`].
+/// The data for `mntr` in addition to [`ServerStatus`].
 #[derive(Clone, Debug, Default)]
 pub struct MonitorStatus {
-    /// Counters, measures and latencies, merged of all threads.
+    /// Counters, summaries and latencies, merged across threads.
     pub figures: Figures,
-    /// Latencies by operation, merged of all threads.
+    /// Latencies by operation, merged across threads.
     pub operations: Operations,
-    /// Latencies by stage, merged of all threads.
+    /// Latencies by stage, merged across threads.
     pub stages: Stages,
     /// Ephemeral znodes.
     pub ephemerals: u64,
@@ -278,7 +278,7 @@ pub struct MonitorStatus {
     pub global_sessions: u64,
     /// Sessions known to this server only.
     pub local_sessions: u64,
-    /// Lengths of answers, bytes: last, least, most; `None` is left out.
+    /// Response sizes; omitted if `None`.
     pub response_bytes: Option<ResponseBytes>,
     /// Failed authentications.
     pub auth_failed: u64,
@@ -286,23 +286,23 @@ pub struct MonitorStatus {
     pub uptime_ms: u64,
     /// Open files of the process, `None` if unknown.
     pub open_files: Option<u64>,
-    /// Most open files of the process, `None` if unknown.
+    /// The open file limit of the process, `None` if unknown.
     pub open_files_max: Option<u64>,
 }
 
-/// Lengths of answers, bytes.
+/// Response sizes in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseBytes {
-    /// Of the last answer.
+    /// The most recent response.
     pub last: u64,
-    /// The least.
+    /// The smallest response.
     pub min: u64,
-    /// The most.
+    /// The largest response.
     pub max: u64,
 }
 
 impl ResponseBytes {
-    /// Adds one answer to what is known.
+    /// Records the size of one response.
     pub fn record(known: &mut Option<Self>, len: u64) {
         *known = Some(match *known {
             None => Self { last: len, min: len, max: len },
@@ -310,7 +310,7 @@ impl ResponseBytes {
         });
     }
 
-    /// Both threads' answers; the last one is any of the two.
+    /// Merges the values of two threads. `last` may come from either.
     #[must_use]
     pub fn merge(one: Option<Self>, other: Option<Self>) -> Option<Self> {
         match (one, other) {
@@ -322,7 +322,7 @@ impl ResponseBytes {
     }
 }
 
-/// What `envi` tells: `None` is left out.
+/// The data for `envi`. Fields that are `None` are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnvironmentStatus {
     /// Name of the machine.
@@ -337,17 +337,17 @@ pub struct EnvironmentStatus {
     pub user_name: Option<String>,
     /// That user's home.
     pub user_home: Option<String>,
-    /// The folder in which the server was started.
+    /// The server's working directory at startup.
     pub user_dir: Option<String>,
 }
 
 /// The memory of the process, MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryStatus {
-    /// What the machine has left.
+    /// Memory available on the machine.
     pub free_mb: u64,
-    /// What the process may use at most.
+    /// The limit for the process.
     pub max_mb: u64,
-    /// What it uses.
+    /// Memory used by the process.
     pub total_mb: u64,
 }

@@ -1,15 +1,16 @@
-//! What this server says it is.
+//! The version that this server reports.
 //!
-//! Clients and monitoring tools take the first three numbers for the ZooKeeper version and choose their features by it (kazoo
-//! from `envi`, exporters from `mntr` and `srvr`): so the version whose behaviour this server keeps comes first, then ours.
+//! Clients and monitoring tools read the first three numbers as the ZooKeeper version and select features by it. kazoo
+//! reads `envi`; exporters read `mntr` and `srvr`. The compatible ZooKeeper version therefore comes first, followed by
+//! this server's version.
 
-/// The Apache ZooKeeper version whose behaviour is kept.
+/// The Apache ZooKeeper version that this server is compatible with.
 pub const ZOOKEEPER_VERSION: &str = "3.9.5";
 
 /// Our own version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// When this version was made, in the form of Apache's builds. Set `ZOO_BUILT_ON` while building to state another time.
+/// The build time in Apache's format. Set `ZOO_BUILT_ON` at build time to override it.
 pub const BUILT_ON: &str = match option_env!("ZOO_BUILT_ON") {
     Some(time) => time,
     None => "2026-11-22 00:00 UTC",

@@ -1,10 +1,10 @@
-//! The four-letter words: four bytes where a client would send the length of its connect request.
+//! Four-letter commands: four bytes sent in place of the length of a connect request.
 //!
 //! Sources: `FourLetterCommands` (names, codes, whitelist), `NIOServerCnxn.checkFourLetterWord`.
 
 use std::collections::BTreeSet;
 
-/// A word, by the four letters that an operator types.
+/// A four-letter command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Word {
     /// The configuration.
@@ -13,7 +13,7 @@ pub enum Word {
     Cons,
     /// Resets the connections' statistics.
     Crst,
-    /// Sizes of the data folders.
+    /// Sizes of the data directories.
     Dirs,
     /// Sessions and their ephemeral nodes.
     Dump,
@@ -25,15 +25,15 @@ pub enum Word {
     Hash,
     /// Whether the server is read-only.
     Isro,
-    /// All figures, for monitoring.
+    /// All metrics, for monitoring.
     Mntr,
     /// Whether the server is alive.
     Ruok,
     /// Resets the server's statistics.
     Srst,
-    /// The server, without its connections.
+    /// Server status without connections.
     Srvr,
-    /// The server, with its connections.
+    /// Server status with connections.
     Stat,
     /// Sets the trace mask; eight more bytes follow it.
     Stmk,
@@ -41,13 +41,13 @@ pub enum Word {
     Wchc,
     /// Watches by path.
     Wchp,
-    /// Watches, counted.
+    /// Watch counts.
     Wchs,
-    /// What telnet sends when its user ends it: closes the connection and answers nothing, if it is allowed.
+    /// Sent by telnet when the user interrupts it. If whitelisted, it closes the connection without a response.
     TelnetClose,
 }
 
-/// All of them.
+/// All commands.
 pub const WORDS: [Word; 19] = [
     Word::Conf,
     Word::Cons,
@@ -74,8 +74,7 @@ pub const WORDS: [Word; 19] = [
 pub const STMK_ARGUMENT_LEN: usize = 8;
 
 impl Word {
-    /// The word whose four bytes these are. Ask it of the first four bytes of a connection only: later they are
-    /// a length.
+    /// Parses a command. Use it only on the first four bytes of a connection; later frames always start with a length.
     pub fn parse(bytes: [u8; 4]) -> Option<Self> {
         WORDS.into_iter().find(|word| word.bytes() == bytes)
     }
@@ -131,13 +130,13 @@ impl Word {
     }
 }
 
-/// Which words are answered.
+/// The enabled commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Whitelist(BTreeSet<Word>);
 
 impl Whitelist {
-    /// From `4lw.commands.whitelist`: names with commas between them, `*` for all. `srvr` is always allowed, because
-    /// zkServer.sh asks it, and `isro` in read-only mode, because clients do. Names that are no words are passed over.
+    /// Parses `4lw.commands.whitelist`: comma-separated names, or `*` for all. Unknown names are ignored. `srvr` is
+    /// always allowed because zkServer.sh uses it. `isro` is allowed in read-only mode because clients use it.
     pub fn parse(list: Option<&str>, read_only_mode: bool) -> Self {
         let mut words = BTreeSet::from([Word::Srvr]);
         if read_only_mode {
@@ -152,7 +151,7 @@ impl Whitelist {
         Self(words)
     }
 
-    /// Whether `word` is answered.
+    /// Whether the command is enabled.
     pub fn allows(&self, word: Word) -> bool {
         self.0.contains(&word)
     }
