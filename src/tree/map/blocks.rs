@@ -8,7 +8,7 @@
 //! ```text
 //!   per thread          FREE[3] ─▶ o ─▶ o ─▶ o          empty:    takes all global batches
 //!                                                       too long: becomes a global batch
-//!   everybody's   PUT_ASIDE[3] ─▶ o ─▶ o ─▶ o ...       one batch, and by its first block the next
+//!   global        PUT_ASIDE[3] ─▶ o ─▶ o ─▶ o ...       a batch; its first block links to the next batch
 //!                                 ▼
 //!                                 o ─▶ o ─▶ o ...
 //! ```
