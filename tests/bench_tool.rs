@@ -88,7 +88,7 @@ fn wrong_data_fails_the_run() {
     let ran = against(Character { wrong_each: 100, ..Character::default() }, &[]);
     assert_eq!(ran.code, Some(1), "{}", ran.stdout);
     assert!(number(&ran.run["wrong"]) > 0.0);
-    assert!(ran.stdout.contains("not the data that this key has"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("wrong data for this key"), "{}", ran.stdout);
     // Data of another length than was asked for is wrong, too.
     let ran = against(Character { data_len: 50, ..Character::default() }, &[]);
     assert_eq!((ran.code, number(&ran.run["operations"])), (Some(1), 0.0), "{}", ran.stdout);
@@ -106,7 +106,7 @@ fn errors_fail_the_run_and_have_names() {
 fn an_answer_out_of_its_turn_ends_its_connection() {
     let ran = against(Character { out_of_turn_at: 500, ..Character::default() }, &[]);
     assert_eq!((ran.code, number(&ran.run["wrong"])), (Some(1), 1.0), "{}", ran.stdout);
-    assert!(ran.stdout.contains("an answer out of its turn"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("response out of order"), "{}", ran.stdout);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn a_rate_that_is_too_high_is_said_so() {
         Character { pause: Some((Duration::from_millis(500), Duration::from_millis(1500))), ..Character::default() };
     let ran = against(still, &["--duration", "1s", "--outstanding", "2", "--rate", "1000"]);
     assert!(number(&ran.run["unsent"]) > 300.0, "{}", ran.run["unsent"]);
-    assert!(ran.stdout.contains("were due and never made"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("were due but never sent"), "{}", ran.stdout);
     assert!(number(&ran.run["latency_us"]["p90"]) > 300_000.0, "{}", ran.stdout);
 }
 
@@ -162,14 +162,14 @@ fn nobody_there() {
 #[test]
 fn wrong_words() {
     for (words, said) in [
-        (&["get", "--rate", "0"][..], "requests a second"),
+        (&["get", "--rate", "0"][..], "requests per second"),
         (&["nonsense"][..], "possible values"),
         (&["get", "--root", "bench"][..], "--root"),
-        (&["get", "--root", "/zookeeper/bench"][..], "not for this tool"),
+        (&["get", "--root", "/zookeeper/bench"][..], "is reserved"),
         (&["get", "--threads", "9", "--connections", "8"][..], "9 threads cannot share 8 connections"),
         (&["watch", "--threads", "2"][..], "one thread"),
         (&["get", "--hosts", "a:1/path"][..], "--root"),
-        (&["get", "--duration", "0"][..], "nothing to measure"),
+        (&["get", "--duration", "0"][..], "greater than zero"),
         (&["report"][..], "required"),
         (&["report", "absent.json", "-o", "x.html"][..], "absent.json"),
     ] {
@@ -269,7 +269,7 @@ fn znodes_are_prepared_once_and_used_again() {
 
     let short = ["--duration", "200ms", "--warm-up", "0"];
     let refused = with(&[&["get"][..], &short].concat());
-    assert!(refused.code == Some(1) && refused.stderr.contains("/a/b is there already"), "{}", refused.stderr);
+    assert!(refused.code == Some(1) && refused.stderr.contains("/a/b already exists"), "{}", refused.stderr);
     let again = with(&[&["mix", "--reuse", "--distribution", "zipfian"][..], &short].concat());
     assert_eq!(again.code, Some(0), "{}{}", again.stdout, again.stderr);
     let other = bench(&["get", "--hosts", &hosts, "--root", "/a/b", "--reuse", "--data", "31"]);

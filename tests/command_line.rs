@@ -143,8 +143,8 @@ fn apaches_file_and_apaches_arguments() {
     assert!(server.ask("srvr").starts_with("Zookeeper version: 3."));
     let (code, err) = server.terminate();
     assert_eq!(code, Some(0));
-    assert!(err.contains("without effect on a single server: leaderServes"), "{err}");
-    assert!(err.contains("without effect, not a known key: noSuchKey"), "{err}");
+    assert!(err.contains("ignored on a standalone server: leaderServes"), "{err}");
+    assert!(err.contains("ignored, unknown key: noSuchKey"), "{err}");
     let (code, out, err) = run(dir.path(), &["run", "zoo.cfg", "--check"]);
     assert_eq!((code, out.as_str()), (Some(1), ""));
     assert!(err.contains("unknown keys: noSuchKey\n"), "{err}");
@@ -164,7 +164,7 @@ fn wrong_starts_say_what_where_and_what_to_do() {
     assert_eq!(
         err,
         "zoo-server: bad.cfg:2: clientPort: \"x\" is not a whole number\n  where:      bad.cfg:2\n  \
-         what to do: give a TCP port, e.g. 2181\n"
+         what to do: use a TCP port, e.g. 2181\n"
     );
     assert_eq!(run(dir.path(), &["run", "--no-such-option"]).0, Some(2));
     assert_eq!(run(dir.path(), &["--log-level", "=loud="]).0, Some(2));
@@ -184,7 +184,7 @@ fn wrong_starts_say_what_where_and_what_to_do() {
     let words = ["run", "-D", "clientPort=0", "-D", "clientPortAddress=192.0.2.1"];
     let (code, _, err) = run(dir.path(), &words);
     assert_eq!(code, Some(1));
-    assert!(err.contains("no such address") && err.contains("what to do: name an address of this machine"), "{err}");
+    assert!(err.contains("no such address") && err.contains("what to do: use an address of this machine"), "{err}");
 
     let ensemble = "dataDir=.\ninitLimit=1\nsyncLimit=1\nserver.1=a:1:2;2181\nserver.2=b:1:2;2181\n";
     fs::write(dir.path().join("ensemble.cfg"), ensemble).expect("written");
@@ -194,7 +194,7 @@ fn wrong_starts_say_what_where_and_what_to_do() {
     fs::write(dir.path().join("myid"), "7").expect("written");
     let (code, _, err) = run(dir.path(), &["run", "ensemble.cfg"]);
     assert_eq!(code, Some(2));
-    assert!(err.contains("no server.N line is this server's: myid says 7") && err.contains("ensemble.cfg:4"), "{err}");
+    assert!(err.contains("myid is 7, but no server.N line") && err.contains("ensemble.cfg:4"), "{err}");
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn logs_are_json_when_asked() {
     let (code, err) = Running { child, banner: Vec::new(), port }.terminate();
     assert_eq!(code, Some(0));
     let lines: Vec<Value> = err.lines().map(|line| serde_json::from_str(line).expect("an object a line")).collect();
-    assert!(lines.iter().any(|line| line["message"] == "without effect, not a known key: noSuchKey"), "{err}");
+    assert!(lines.iter().any(|line| line["message"] == "ignored, unknown key: noSuchKey"), "{err}");
     assert!(lines.iter().any(|line| line["level"] == "INFO"), "{err}");
     let (code, _, err) = run(dir.path(), &["run", "--log-format", "json", "-D", "clientPort=x"]);
     let line: Value = serde_json::from_str(&err).expect("one object");
@@ -232,9 +232,14 @@ fn damaged_data_is_not_served() {
     let (code, out, err) = run(dir.path(), &["run", "-D", "clientPort=0"]);
     assert_eq!((code, out.as_str()), (Some(3), ""), "{err}");
     let name = log.file_name().expect("a name").to_string_lossy().into_owned();
-    for part in
-        [&name, "where:      ", "data/zoo-1", "what to do: nothing was changed", "zoo-server log verify", "from a copy"]
-    {
+    for part in [
+        &name,
+        "where:      ",
+        "data/zoo-1",
+        "what to do: nothing was changed",
+        "zoo-server log verify",
+        "from a backup",
+    ] {
         assert!(err.contains(part), "{part} is not in {err}");
     }
     assert_eq!(run(dir.path(), &["log", "verify"]).0, Some(1));

@@ -27,29 +27,29 @@ pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
 fn bind(error: &BindError) -> &'static str {
     match error {
         BindError::InUse { .. } => {
-            "stop what listens there, or set another port (clientPort, secureClientPort, or those of server.N)"
+            "stop the process that uses the port, or set another port (clientPort, secureClientPort or server.N)"
         }
         BindError::Forbidden { .. } => {
-            "set a port from 1024 up, or let the server's user listen below (CAP_NET_BIND_SERVICE)"
+            "use a port of 1024 or higher, or give the server the capability CAP_NET_BIND_SERVICE"
         }
-        BindError::NoSuchAddress { .. } => "name an address of this machine, or 0.0.0.0 for all of them",
-        BindError::Name { .. } => "name an address of this machine, or one that its resolver knows",
+        BindError::NoSuchAddress { .. } => "use an address of this machine, or 0.0.0.0 for all interfaces",
+        BindError::Name { .. } => "use an address of this machine, or a host name that resolves to one",
         BindError::Other { .. } => "set another address or port",
     }
 }
 
 fn folder(error: &OpenError) -> Option<&'static str> {
     match error {
-        OpenError::Locked { .. } => Some("end that server, or name another dataDir (and dataLogDir)"),
+        OpenError::Locked { .. } => Some("stop that server, or set another dataDir (and dataLogDir)"),
         OpenError::Folder { source, .. } => Some(match source.kind() {
             io::ErrorKind::PermissionDenied => {
                 "let the server's user read and write the folder and every file in it (chown -R)"
             }
-            io::ErrorKind::ReadOnlyFilesystem => "mount the file system so that it can be written to",
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "make room",
-            _ => "see to it that the server's user can read and write there; the kernel's log (dmesg) may say more",
+            io::ErrorKind::ReadOnlyFilesystem => "remount the file system read-write",
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free up disk space",
+            _ => "check that the server's user can read and write the folder, and check the kernel log (dmesg)",
         }),
-        OpenError::Rotten { .. } => Some("replace the disk, or name another dataDir (and dataLogDir)"),
+        OpenError::Rotten { .. } => Some("replace the disk, or set another dataDir (and dataLogDir)"),
         // What to do is part of what they say.
         OpenError::Uring(_) | OpenError::Misplaced { .. } => None,
     }
@@ -57,8 +57,8 @@ fn folder(error: &OpenError) -> Option<&'static str> {
 
 fn storage(error: &StorageError, config: &Config) -> String {
     match error {
-        StorageError::Disk(DiskError::Full { .. }) => return "make room on the disk".to_owned(),
-        StorageError::Disk(_) => return "see what the kernel's log (dmesg) says of the disk".to_owned(),
+        StorageError::Disk(DiskError::Full { .. }) => return "free up disk space".to_owned(),
+        StorageError::Disk(_) => return "check the kernel log (dmesg) for disk errors".to_owned(),
         StorageError::Damaged { .. }
         | StorageError::Missing { .. }
         | StorageError::Foreign { .. }
@@ -66,14 +66,15 @@ fn storage(error: &StorageError, config: &Config) -> String {
     }
     let (log, snapshots) = (config.storage.data_log_dir.display(), config.storage.data_dir.display());
     let mut text = format!(
-        "nothing was changed; `zoo-server log verify {log}` and `zoo-server snapshot verify {snapshots}` show what is whole. "
+        "nothing was changed; `zoo-server log verify {log}` and `zoo-server snapshot verify {snapshots}` show \
+         which files are intact. "
     );
     text += match &config.quorum {
-        None => "Bring the folder back from a copy",
-        Some(_) => "Move the folder away: an empty server gets everything from the others, if they are a quorum",
+        None => "Restore the folder from a backup",
+        Some(_) => "Move the folder away: an empty server gets all data from the others if they have a quorum",
     };
     if !config.storage.force_sync {
-        text += ". With forceSync=no a power failure does this: what is behind the damage had been acknowledged, and is lost";
+        text += ". With forceSync=no, a power failure can cause this; acknowledged writes after the damage are lost";
     }
     text
 }
@@ -93,11 +94,11 @@ mod tests {
         };
         let damaged = StorageError::damaged("log.0000000000000001", 8192, "its checksum is wrong");
         let text = storage(&damaged, &config(&[]));
-        assert!(text.contains("zoo-server log verify /d`") && text.contains("from a copy"), "{text}");
+        assert!(text.contains("zoo-server log verify /d`") && text.contains("from a backup"), "{text}");
         assert!(!text.contains("forceSync"), "{text}");
         let text = storage(&damaged, &config(&[("forceSync", "no")]));
-        assert!(text.contains("With forceSync=no a power failure does this"), "{text}");
+        assert!(text.contains("With forceSync=no, a power failure can cause this"), "{text}");
         let full = StorageError::Disk(DiskError::Full { file: "log.0000000000000001".to_owned() });
-        assert_eq!(storage(&full, &config(&[])), "make room on the disk");
+        assert_eq!(storage(&full, &config(&[])), "free up disk space");
     }
 }

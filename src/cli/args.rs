@@ -11,17 +11,17 @@ use crate::ids::Zxid;
 const AFTER_HELP: &str = "\
 Examples:
   zoo-server                                one server on 127.0.0.1:2181, data in ./data
-  zoo-server run /etc/zookeeper/zoo.cfg     in the place of an Apache ZooKeeper server
+  zoo-server run /etc/zookeeper/zoo.cfg     replace an Apache ZooKeeper server
   zoo-server run 2181 /var/lib/zoo          client port and data folder, as ZooKeeperServerMain takes them
-  zoo-server run -D clientPort=0 --check    what a configuration comes to, without starting
+  zoo-server run -D clientPort=0 --check    print the effective configuration and exit
   zoo-server shell -server localhost:2181 ls /
   zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
-  zoo-server log verify data                is the log whole and unbroken?
+  zoo-server log verify data                check the transaction log for damage and gaps
 
 Exit codes:
-  0  ended in order
-  1  failed while running, or a command found something wrong
-  2  the command line or the configuration is wrong
+  0  success, or clean shutdown
+  1  failure at runtime, or a command found a problem
+  2  invalid command line or configuration
   3  the data folder cannot be used";
 
 /// Quiet unless something is wrong, except for start and stop, and for a member of an ensemble: who leads since when, and why an election
@@ -35,15 +35,15 @@ pub(super) struct Cli {
     #[command(flatten)]
     pub(super) log: LogArgs,
 
-    /// What to do; `run` if nothing is said.
+    /// The subcommand; `run` by default.
     #[command(subcommand)]
     pub(super) command: Option<Command>,
 }
 
-/// What is logged, and how. Logs go to standard error.
+/// Logging options. Logs go to standard error.
 #[derive(Args, Clone, Debug)]
 pub(super) struct LogArgs {
-    /// What is logged: off, error, warn, info, debug or trace; or for single parts, as `warn,zoo_server::storage=debug`.
+    /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,zoo_server::storage=debug`.
     #[arg(
         long,
         global = true,
@@ -53,7 +53,7 @@ pub(super) struct LogArgs {
     )]
     pub(super) log_level: String,
 
-    /// How a log line is written.
+    /// Format of log lines.
     #[arg(
         long,
         global = true,
@@ -64,61 +64,61 @@ pub(super) struct LogArgs {
     pub(super) log_format: LogFormat,
 }
 
-/// How a log line is written.
+/// Format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
-    /// Serve.
+    /// Start the server.
     Run(RunArgs),
-    /// Talk to a server, in the words of zkCli.
+    /// Interactive shell with zkCli's commands.
     Shell(ShellArgs),
-    /// Put load on any ZooKeeper server, and measure it.
+    /// Measure the throughput and latency of any ZooKeeper server.
     Bench(Box<BenchArgs>),
-    /// Take over the data of an Apache ZooKeeper server. `run` does this by itself at the first start.
+    /// Import the data of an Apache ZooKeeper server. `run` does this automatically at the first start.
     Import(ImportArgs),
     /// Write the data in Apache ZooKeeper's format. Stop this server first.
     Export(ExportArgs),
-    /// Look into the log.
+    /// Inspect and verify the transaction log.
     #[command(subcommand)]
     Log(LogCommand),
-    /// Look into snapshots.
+    /// Inspect and verify snapshots.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
 }
 
-/// What to do with the log.
+/// Subcommands of `log`.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum LogCommand {
-    /// Show every transaction, in order; damage and what lies behind it too.
+    /// Print all transactions in order, including damaged regions and the records after them.
     Dump(LogDumpArgs),
-    /// Check every byte, and that the files make one unbroken chain. Ends with 1 if not.
+    /// Check every file for damage, and the log for gaps. Exits with 1 if a check fails.
     Verify(InspectArgs),
 }
 
-/// What to do with snapshots.
+/// Subcommands of `snapshot`.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum SnapshotCommand {
-    /// Show everything in a snapshot; in a folder, in the newest.
+    /// Print the contents of a snapshot, or of the newest snapshot in a folder.
     Dump(SnapshotDumpArgs),
-    /// Check every byte. Ends with 1 if one is not whole.
+    /// Check snapshots for damage. Exits with 1 if one is damaged or incomplete.
     Verify(InspectArgs),
 }
 
-/// What to look at. Nothing is changed or locked: a server may be running.
+/// The files to inspect. Nothing is changed or locked, so a server may be running.
 #[derive(Args, Clone, Debug)]
 pub(super) struct InspectArgs {
     /// A data folder (dataDir, or dataLogDir for the log), or one file of it.
     #[arg(value_name = "FOLDER | FILE", default_value = "data")]
     pub(super) path: PathBuf,
 
-    /// One JSON object a line.
+    /// One JSON object per line.
     #[arg(long)]
     pub(super) json: bool,
 }
@@ -144,7 +144,7 @@ pub(super) struct LogDumpArgs {
     #[arg(long)]
     pub(super) data: bool,
 
-    /// Show the frames too: what was made durable together.
+    /// Also show frames, the groups of records that were made durable together.
     #[arg(long)]
     pub(super) frames: bool,
 }
@@ -171,23 +171,23 @@ fn parse_zxid(text: &str) -> Result<Zxid, String> {
     number.map(Zxid).map_err(|_| "write it as 0x1f, or as a decimal number".to_owned())
 }
 
-/// What to serve, and how.
+/// Options of `run`.
 #[derive(Args, Clone, Debug, Default)]
 #[command(
     override_usage = "zoo-server run [OPTIONS] [ZOO_CFG]\n       zoo-server run [OPTIONS] PORT DATA_DIR [TICK_TIME [MAX_CLIENT_CNXNS]]",
     after_help = RUN_AFTER_HELP
 )]
 pub(super) struct RunArgs {
-    /// A zoo.cfg; or client port and data folder, then perhaps tickTime (milliseconds) and maxClientCnxns. Nothing: port
-    /// 2181 on 127.0.0.1, data in ./data.
+    /// A zoo.cfg; or client port and data folder, optionally followed by tickTime (milliseconds) and maxClientCnxns.
+    /// Default: port 2181 on 127.0.0.1, data in ./data.
     #[arg(value_name = "ZOO_CFG | PORT DATA_DIR ...", num_args = 0..=4)]
     pub(super) words: Vec<String>,
 
-    /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value; counts more than the file.
+    /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value. Overrides the file.
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(super) settings: Vec<(String, String)>,
 
-    /// Validate the configuration, print the effective values and exit. Unknown keys end it with 1.
+    /// Validate the configuration, print the effective values and exit. Exits with 1 if there are unknown keys.
     #[arg(long)]
     pub(super) check: bool,
 
@@ -197,17 +197,16 @@ pub(super) struct RunArgs {
 }
 
 const RUN_AFTER_HELP: &str = "\
-Keys of this server's own, for zoo.cfg or -D:
-  zoo.shards        number of shards (one for each core that is left)
+Keys specific to this server, for zoo.cfg or -D:
+  zoo.shards        number of shards (one for each remaining core)
   zoo.shard.cores   their cores, as 2-7,9
   zoo.replica.core  core of the replica (the first; with 2 cores the second)
   zoo.log.core      core of the log (the first with up to 4 cores, else the second)
-  zoo.spin          microseconds that replica and log look for work before they sleep
+  zoo.spin          microseconds that replica and log poll for work before they sleep
   zoo.sessionPasswords=apache
                     use Apache's session passwords; set it before you go back to Apache's server
 
-SIGTERM, SIGINT and SIGHUP (the terminal is gone; not under nohup) end the server in order: what was acknowledged is there
-at the next start.
+SIGTERM, SIGINT and SIGHUP (except under nohup) shut the server down cleanly. All acknowledged writes are kept.
 
 Examples:
   zoo-server run zoo.cfg
@@ -239,10 +238,10 @@ pub(super) struct ImportArgs {
 /// A folder below dataDir.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Preferred {
-    /// Apache's.
+    /// The data of Apache ZooKeeper.
     #[value(name = "version-2")]
     Apache,
-    /// This server's.
+    /// The data of this server.
     #[value(name = "zoo-1")]
     Own,
 }
@@ -292,7 +291,7 @@ impl RunArgs {
             [file] => Ok(Source::File(PathBuf::from(file))),
             [port, data_dir, rest @ ..] => Ok(Source::Arguments {
                 port: u16::try_from(number(port, "port")?)
-                    .map_err(|_| format!("{port} is not a port: give 0 to 65535"))?,
+                    .map_err(|_| format!("{port} is not a port: expected 0 to 65535"))?,
                 data_dir: PathBuf::from(data_dir),
                 tick_ms: rest.first().map(|word| number(word, "tickTime")).transpose()?,
                 max_client_cnxns: rest.get(1).map(|word| number(word, "number of connections")).transpose()?,

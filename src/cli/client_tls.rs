@@ -16,11 +16,11 @@ pub(super) struct TlsArgs {
     #[arg(long)]
     pub(super) tls: bool,
 
-    /// PEM file with the certificates of the authorities that sign servers' certificates (without it, those that the system trusts).
+    /// PEM file with the trusted CA certificates (default: those that the system trusts).
     #[arg(long, value_name = "FILE")]
     pub(super) cacert: Option<PathBuf>,
 
-    /// PEM file with the client's own certificate, and its private key unless --key names that.
+    /// PEM file with the client's certificate, and its private key unless --key is given.
     #[arg(long, value_name = "FILE")]
     pub(super) cert: Option<PathBuf>,
 

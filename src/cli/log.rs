@@ -122,7 +122,7 @@ fn item_text(file: &str, item: &LogItem<'_>, data: Data) -> String {
         },
         LogItem::Unused { offset } => format!("{file}: unused from {offset}"),
         LogItem::Torn { offset, len } => {
-            format!("{file}: torn at {offset}, {len} bytes: a write that a crash interrupted")
+            format!("{file}: torn at {offset}, {len} bytes: write interrupted by a crash")
         }
         LogItem::Damaged { offset, what } => format!("{file}: DAMAGED at {offset}: {what}"),
     }
@@ -235,7 +235,7 @@ fn found_text(file: &str, found: &Found) -> String {
     };
     let mut text = format!("{file}: {} records in {} frames{range}\n", found.records, found.frames);
     if let Some((offset, len)) = found.torn {
-        text += &format!("  torn at {offset}, {len} bytes: a write that a crash interrupted, never acknowledged\n");
+        text += &format!("  torn at {offset}, {len} bytes: write interrupted by a crash, never acknowledged\n");
     }
     for (offset, what) in &found.damage {
         text += &format!("  DAMAGED at {offset}: {what}\n");
@@ -266,8 +266,8 @@ impl fmt::Display for Judged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} records in one chain", self.records)?;
         f.write_str(match self.is_digest_checked {
-            true => ", and the tree is what each says",
-            false => " (the tree is not compared: the snapshot from which it would be made is not in this folder)",
+            true => ", all tree digests match",
+            false => " (tree digests not checked: the required snapshot is not in this folder)",
         })
     }
 }
@@ -321,9 +321,7 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
 }
 
 fn digests_differ(mismatches: u64, first: Zxid) -> String {
-    format!(
-        "the tree is not what the records say: {mismatches} of their digests differ from its own, the first behind {first}"
-    )
+    format!("tree digest mismatch in {mismatches} records, first after transaction {first}")
 }
 
 #[cfg(test)]
@@ -424,7 +422,7 @@ mod tests {
         let dir = folder();
         let (sound, text) = said("log verify", dir.path());
         assert!(
-            sound && text.ends_with("the log is sound: 5 records in one chain, and the tree is what each says\n"),
+            sound && text.ends_with("the log is sound: 5 records in one chain, all tree digests match\n"),
             "{text}"
         );
 
@@ -483,7 +481,10 @@ mod tests {
             fs::write(dir.path().join(name), bytes).expect("written");
         }
         let (sound, text) = said("log verify", dir.path());
-        assert!(!sound && text.contains("1 of their digests differ") && text.contains("behind 0x1"), "{text}");
+        assert!(
+            !sound && text.contains("digest mismatch in 1 records") && text.contains("after transaction 0x1"),
+            "{text}"
+        );
     }
 
     #[test]
@@ -498,7 +499,7 @@ mod tests {
         assert_eq!(items.last().expect("an end")["item"], "whole");
         let snapshot = file(dir.path(), "snapshot.");
         let (sound, text) = said("snapshot verify", &snapshot);
-        assert!(sound && text.ends_with(", whole\n"), "{text}");
+        assert!(sound && text.ends_with(", intact\n"), "{text}");
 
         let mut bytes = fs::read(&snapshot).expect("read");
         let at = bytes.windows(10).position(|ten| ten == b"data of it").expect("the data is there");

@@ -32,8 +32,8 @@ const FLUSH_MAX: Duration = Duration::from_millis(200);
 pub(super) fn start(args: &LogArgs) -> Result<(), String> {
     let filter = EnvFilter::builder()
         .parse(&args.log_level)
-        .map_err(|error| format!("--log-level {}: {error}; write a level, or PART=LEVEL,...", args.log_level))?;
-    let no_thread = |error| format!("a thread could not be started: {error}");
+        .map_err(|error| format!("--log-level {}: {error}; expected a level, or TARGET=LEVEL,...", args.log_level))?;
+    let no_thread = |error| format!("cannot start a thread: {error}");
     thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_on()).map_err(no_thread)?;
     let limit = LogLimit::start().map_err(no_thread)?;
     let _ = LIMIT.set(limit.clone());
@@ -151,7 +151,7 @@ impl Shared {
             let _ = io::stderr().write_all(&bytes);
             bytes.clear();
             if dropped > 0 {
-                tracing::warn!(dropped, "log lines were dropped: whoever reads them was too slow");
+                tracing::warn!(dropped, "log lines were dropped: standard error is read too slowly");
             }
         }
     }

@@ -46,9 +46,9 @@ fn end_with_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = thread::current();
         complain(format_args!(
-            "\nthread '{}' {panic}\n{}\nzoo-server: ended by a mistake of its own: please report it. The next start recovers what \
-             was acknowledged",
-            thread.name().unwrap_or("without a name"),
+            "\nthread '{}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
+             writes are recovered on restart",
+            thread.name().unwrap_or("<unnamed>"),
             Backtrace::capture()
         ));
         logging::flush();
@@ -207,7 +207,7 @@ fn fault() -> Result<Option<Fault>, Failure> {
     let Ok(text) = std::env::var(FAULT_VARIABLE) else { return Ok(None) };
     match text.parse() {
         Ok(fault) => {
-            tracing::warn!(fault = text, "the disk is going to fail on purpose");
+            tracing::warn!(fault = text, "disk fault injection is enabled");
             Ok(Some(fault))
         }
         Err(problem) => Err(Failure::new(EXIT_CONFIG, problem, Some(&FAULT_VARIABLE), Some("unset it"))),
@@ -234,7 +234,7 @@ fn serve(server: Server, banner: &str) -> ExitCode {
     let _watch = match watch {
         Ok(watch) => watch,
         Err(error) => {
-            complain(format_args!("zoo-server: signals cannot be watched: {error}"));
+            complain(format_args!("zoo-server: cannot install signal handlers: {error}"));
             return ExitCode::from(EXIT_FAILED);
         }
     };
@@ -312,8 +312,8 @@ pub(super) fn folders(config: &Config) -> String {
 fn ensemble(config: &Config) -> Option<String> {
     let quorum = config.quorum.as_ref()?;
     let (voters, all) = (quorum.ensemble.participants().count(), quorum.ensemble.members.len());
-    let others = if all > voters { format!(", {} that observe", all - voters) } else { String::new() };
-    Some(format!("server.{} of {voters} that vote{others}", quorum.my_id))
+    let others = if all > voters { format!(", observers: {}", all - voters) } else { String::new() };
+    Some(format!("server.{}, voters: {voters}{others}", quorum.my_id))
 }
 
 fn cores(config: &Config) -> String {
@@ -338,7 +338,7 @@ fn check_text(config: &Config) -> String {
             .flatten()
             .collect();
     format!(
-        "the configuration is good\n  \
+        "the configuration is valid\n  \
          {ensemble}listens on  {}\n  \
          data in     {}\n  \
          cores       {}\n  \
@@ -386,7 +386,7 @@ mod tests {
         assert_eq!(
             failure.text(),
             "zoo-server: command line: tickTime: \"x\" is not a whole number\n  where:      command line\n  \
-             what to do: give milliseconds, e.g. 2000"
+             what to do: use milliseconds, e.g. 2000"
         );
         assert_eq!(failure.code, EXIT_CONFIG);
     }

@@ -54,7 +54,7 @@ pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool
 
 fn info_text(info: &SnapshotInfo) -> String {
     format!(
-        "tree at {}, {} znodes, {} sessions, {} lists, digest {:x}",
+        "tree at {}, {} znodes, {} sessions, {} ACLs, digest {:x}",
         info.zxid, info.znodes, info.sessions, info.acls, info.digest
     )
 }
@@ -77,7 +77,7 @@ fn item_text(file: &str, item: &SnapshotItem<'_>, data: Data) -> String {
             let list = if *list == OPEN_LIST { "open".to_owned() } else { list.to_string() };
             format!("znode {path:?} {} list {list} {}", describe::data_text(*bytes, data), describe::stat_text(stat))
         }
-        SnapshotItem::Whole { len } => format!("{file}: whole, {len} bytes"),
+        SnapshotItem::Whole { len } => format!("{file}: intact, {len} bytes"),
         SnapshotItem::Damaged { offset, what } => format!("{file}: DAMAGED at {offset}: {what}"),
     }
 }
@@ -154,8 +154,8 @@ pub(super) fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, P
         }
         let info = header.map(|info| format!(": {}", info_text(&info))).unwrap_or_default();
         match damage {
-            None if whole => writeln!(out, "{file}{info}, whole")?,
-            None => writeln!(out, "{file}{info}, NOT WHOLE")?,
+            None if whole => writeln!(out, "{file}{info}, intact")?,
+            None => writeln!(out, "{file}{info}, INCOMPLETE")?,
             Some((offset, what)) => writeln!(out, "{file}{info}, DAMAGED at {offset}: {what}")?,
         }
     }

@@ -52,7 +52,7 @@ pub fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, ConfigE
 }
 
 fn refuse(store: &Setting, error: &TlsError) -> ConfigError {
-    store.refuse(format!("{}: {error}", store.value), "correct the file, or name another")
+    store.refuse(format!("{}: {error}", store.value), "fix the file, or use another one")
 }
 
 fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
@@ -64,7 +64,7 @@ fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
     }
     if let Some(file) = source.file {
         let bytes = fs::read(file).map_err(|error| {
-            let advice = "name a file with settings such as zookeeper.client.secure=true";
+            let advice = "use a file with settings such as zookeeper.client.secure=true";
             ConfigError::new(ErrorKind::Unreadable, format!("the file cannot be read: {error}"), advice)
                 .at(Some(Place::File(file.to_owned())))
         })?;
@@ -89,7 +89,7 @@ fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
     let Some(location) = &store.location else {
         return match key {
             Some(key) => {
-                Err(key.refuse("a private key without a certificate", "name the certificate, too: --cert FILE"))
+                Err(key.refuse("a private key without a certificate", "also set the certificate: --cert FILE"))
             }
             None => Ok(None),
         };
@@ -99,7 +99,7 @@ fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
         Some(key) => {
             let files = [Path::new(&location.value), Path::new(&key.value)];
             let store = stores::read_pem_pair(files, &store.password()?.0).map_err(|error| {
-                key.refuse(format!("{} and {}: {error}", location.value, key.value), "name PEM files")
+                key.refuse(format!("{} and {}: {error}", location.value, key.value), "use PEM files")
             })?;
             store.keys
         }
@@ -123,7 +123,7 @@ fn trusted(settings: &mut Settings, by: &Setting) -> Result<(Certificates, Setti
     }
     Err(by.refuse(
         "there is no trust store, and the system has none",
-        "name the certificate of the servers' authority: --cacert FILE, or ssl.trustStore.location",
+        "set the CA certificate of the servers: --cacert FILE, or ssl.trustStore.location",
     ))
 }
 

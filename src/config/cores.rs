@@ -75,7 +75,7 @@ impl Cores {
             Err(ConfigError::new(
                 ErrorKind::Value,
                 format!("this process may not run on core {core}"),
-                format!("name one of {}", list(available)),
+                format!("use one of {}", list(available)),
             )
             .key(key))
         };
@@ -216,7 +216,7 @@ mod tests {
     fn a_core_that_is_not_ours_is_refused() {
         let settings = CoreSettings { log: Some(9), ..Default::default() };
         let error = Cores::lay_out(&[0, 1, 2, 5], None, &settings).unwrap_err();
-        assert_eq!(error.to_string(), "zoo.log.core: this process may not run on core 9; name one of 0-2,5");
+        assert_eq!(error.to_string(), "zoo.log.core: this process may not run on core 9; use one of 0-2,5");
     }
 
     #[test]

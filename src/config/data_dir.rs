@@ -54,8 +54,8 @@ pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
     line.parse().map(Some).map_err(|_| {
         ConfigError::new(
             ErrorKind::Value,
-            format!("\"{line}\" is not a server's number"),
-            "write the N of this server's server.N line into it, and nothing else",
+            format!("\"{line}\" is not a server id"),
+            "the file must contain only the N of this server's server.N line",
         )
         .at(Some(Place::File(path)))
     })
@@ -70,8 +70,8 @@ pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result
         if !autocreate && !dir.is_dir() {
             return Err(ConfigError::new(
                 ErrorKind::DataFolder,
-                "is not a folder, and zookeeper.datadir.autocreate=false forbids to make it",
-                "mount or make it, or name another dataDir",
+                "is not a folder, and is not created because zookeeper.datadir.autocreate=false",
+                "mount or create it, or set another dataDir",
             )
             .at(Some(Place::File(dir.to_owned()))));
         }
@@ -80,8 +80,8 @@ pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result
         fs::create_dir_all(dir).map_err(|error| {
             ConfigError::new(
                 ErrorKind::DataFolder,
-                format!("cannot be made: {error}"),
-                "let the server's user write there, or name another dataDir",
+                format!("cannot be created: {error}"),
+                "let the server's user write there, or set another dataDir",
             )
             .at(Some(Place::File(dir.clone())))
         })?;
@@ -123,7 +123,10 @@ pub fn check_voter(
     Err(ConfigError::new(
         ErrorKind::DataFolder,
         "is empty, and db.autocreate=false: a server that has lost its data must not vote",
-        format!("if it is new, or the others have all the data, make the file {} and start again", marker.display()),
+        format!(
+            "if this server is new, or the others have all the data, create the file {} and start again",
+            marker.display()
+        ),
     )
     .at(Some(Place::File(folder(data_dir)))))
 }
@@ -157,10 +160,10 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     }
     Err(ConfigError::new(
         ErrorKind::DataFolder,
-        format!("holds no log, and {} says that there was one", folder(data_dir).display()),
+        format!("the transaction log is missing, although {} shows that there was one", folder(data_dir).display()),
         format!(
-            "look whether dataLogDir is the right one and mounted; if it is gone for good or a snapshot was put there by hand, \
-             make the file {} and start again",
+            "check that dataLogDir is correct and mounted; if the log is permanently lost or you copied a \
+             snapshot here, create the file {} and start again",
             data_dir.join(INITIALIZE).display()
         ),
     )
@@ -175,7 +178,7 @@ pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
         && !expected.exists()
         && let Err(error) = fs::write(&expected, "")
     {
-        tracing::warn!(file = %expected.display(), %error, "cannot be written: a log that is not mounted may go unnoticed");
+        tracing::warn!(file = %expected.display(), %error, "cannot write marker file, an unmounted dataLogDir may go unnoticed");
     }
 }
 
@@ -221,7 +224,7 @@ mod tests {
         for _ in 0..2 {
             let error = check(false).unwrap_err();
             assert_eq!(error.kind, ErrorKind::DataFolder);
-            assert!(error.to_string().contains("zoo-1: holds no log"), "{error}");
+            assert!(error.to_string().contains("zoo-1: the transaction log is missing"), "{error}");
         }
         assert_eq!(check(true), Ok(true), "the operator says that it is gone for good");
         fs::rename(log.path().join("elsewhere"), &segment).unwrap();
@@ -288,6 +291,6 @@ mod tests {
         assert_eq!(read_my_id(dir.path()), Ok(Some(3)));
         fs::write(dir.path().join("myid"), "three\n").unwrap();
         let error = read_my_id(dir.path()).unwrap_err().to_string();
-        assert!(error.contains("myid: \"three\" is not a server's number"), "{error}");
+        assert!(error.contains("myid: \"three\" is not a server id"), "{error}");
     }
 }

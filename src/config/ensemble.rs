@@ -55,7 +55,7 @@ pub(super) fn parse(lines: &[MemberLine], multi_address: bool) -> Result<Members
                     return Err(refuse(ConfigError::new(
                         ErrorKind::Conflict,
                         format!("server {} is in more than one group", id.0),
-                        "name each server in one group",
+                        "list each server in only one group",
                     )));
                 }
             }
@@ -98,7 +98,7 @@ fn number_of(key: &str) -> Result<i64, ConfigError> {
 
 fn parse_number(text: &str) -> Result<i64, ConfigError> {
     text.trim().parse().map_err(|_| {
-        ConfigError::new(ErrorKind::Value, format!("\"{text}\" is not a number"), "give a server's or group's number")
+        ConfigError::new(ErrorKind::Value, format!("\"{text}\" is not a number"), "use a numeric server or group id")
     })
 }
 

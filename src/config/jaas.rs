@@ -53,7 +53,7 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Ja
         }
         words.expect(';')?;
         if sections.insert(name.clone(), modules).is_some() {
-            return Err(words.error(format!("the section {name} stands twice")));
+            return Err(words.error(format!("duplicate section {name}")));
         }
     }
     Ok(sections)
@@ -72,7 +72,9 @@ fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError>
         let value = words.word(value, "the value of an option")?;
         if value.contains("${") {
             // Java would put a system property there.
-            return Err(words.error(format!("the value of {key} names a system property with ${{...}}")));
+            return Err(
+                words.error(format!("the value of {key} uses a system property (${{...}}), which is not supported"))
+            );
         }
         options.insert(key, value);
     }
@@ -95,21 +97,21 @@ impl Words<'_> {
     }
 
     fn some(&mut self, wanted: &str) -> Result<Token, JaasError> {
-        self.next()?.ok_or_else(|| self.error(format!("it ends where {wanted} is to stand")))
+        self.next()?.ok_or_else(|| self.error(format!("expected {wanted}, found the end of the file")))
     }
 
     fn word(&self, token: Token, wanted: &str) -> Result<String, JaasError> {
         match token {
             Token::Word(word) => Ok(word),
-            Token::Sign(sign) => Err(self.error(format!("\"{sign}\" stands where {wanted} is to stand"))),
+            Token::Sign(sign) => Err(self.error(format!("expected {wanted}, found \"{sign}\""))),
         }
     }
 
     fn expect(&mut self, sign: char) -> Result<(), JaasError> {
         match self.some(&format!("\"{sign}\""))? {
             Token::Sign(found) if found == sign => Ok(()),
-            Token::Sign(found) => Err(self.error(format!("\"{found}\" stands where \"{sign}\" is to stand"))),
-            Token::Word(_) => Err(self.error(format!("a word stands where \"{sign}\" is to stand"))),
+            Token::Sign(found) => Err(self.error(format!("expected \"{sign}\", found \"{found}\""))),
+            Token::Word(_) => Err(self.error(format!("expected \"{sign}\", found a word"))),
         }
     }
 
@@ -132,7 +134,7 @@ impl Words<'_> {
             let blank = self.rest.len() - self.rest.trim_start_matches(|letter| letter <= ' ').len();
             self.skip(blank);
             if self.rest.starts_with("/*") {
-                let Some(end) = self.rest.find("*/") else { return Err(self.error("a comment without its end")) };
+                let Some(end) = self.rest.find("*/") else { return Err(self.error("unterminated comment")) };
                 self.skip(end + 2);
             } else if self.rest.starts_with('/') {
                 // One slash is as good as two to Java.
@@ -158,7 +160,7 @@ impl Words<'_> {
                     self.rest = letters.as_str();
                     return Ok(Token::Word(word));
                 }
-                None | Some('\n' | '\r') => return Err(self.error("a quote without its end")),
+                None | Some('\n' | '\r') => return Err(self.error("unterminated string")),
                 Some('\\') => word.push(match letters.next() {
                     Some('n') => '\n',
                     Some('t') => '\t',
@@ -179,7 +181,7 @@ impl Words<'_> {
                         char::from_u32(code).expect("three octal digits are at most 0377")
                     }
                     Some(letter) => letter,
-                    None => return Err(self.error("a quote without its end")),
+                    None => return Err(self.error("unterminated string")),
                 }),
                 Some(letter) => word.push(letter),
             }
@@ -238,16 +240,16 @@ mod tests {
     #[test]
     fn errors_have_a_line() {
         for (text, line, problem) in [
-            ("Server {\n M required\n a=\"x\n\";};", 3, "a quote without its end"),
+            ("Server {\n M required\n a=\"x\n\";};", 3, "unterminated string"),
             ("Server {\n M needed a=b;};", 2, "\"needed\" is neither"),
-            ("Server {\n M required a=b;}\n", 3, "it ends where \";\" is to stand"),
-            ("Server {\n M required a b;};", 2, "a word stands where \"=\""),
-            ("Server {\n M required a=;};", 2, "\";\" stands where the value of an option"),
-            ("Server { M required", 1, "it ends where an option or ;"),
-            ("/* open", 1, "a comment without its end"),
-            ("= {", 1, "\"=\" stands where the name of a section"),
-            ("A { M required; };\nA { M required; };", 2, "the section A stands twice"),
-            ("A { M required\n a=\"${home}\"; };", 2, "the value of a names a system property"),
+            ("Server {\n M required a=b;}\n", 3, "expected \";\", found the end of the file"),
+            ("Server {\n M required a b;};", 2, "expected \"=\", found a word"),
+            ("Server {\n M required a=;};", 2, "expected the value of an option, found \";\""),
+            ("Server { M required", 1, "expected an option or ;, found the end"),
+            ("/* open", 1, "unterminated comment"),
+            ("= {", 1, "expected the name of a section, found \"=\""),
+            ("A { M required; };\nA { M required; };", 2, "duplicate section A"),
+            ("A { M required\n a=\"${home}\"; };", 2, "the value of a uses a system property"),
         ] {
             let error = parse(text).unwrap_err();
             assert_eq!(error.line, line, "{text}: {error}");

@@ -70,8 +70,9 @@ const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "trac
 /// Flags for monitoring that does not work with this server, which runs without a Java virtual machine.
 const MONITORING: &[&str] = &["-javaagent", "-Dcom.sun.management.jmxremote"];
 
-const MONITORING_TEXT: &str = "this monitoring ends: there are no Java agents and no JMX here. Read the four-letter command mntr on the \
-                               client port instead, as the ZooKeeper plugins of Telegraf, Datadog and OpenTelemetry do";
+const MONITORING_TEXT: &str = "ignored, this server has no Java agents and no JMX. Use the four-letter command \
+    mntr on the client port instead, as the ZooKeeper plugins of Telegraf, Datadog and \
+    OpenTelemetry do";
 
 /// The flags, and where they were found.
 pub(super) struct Flags {
@@ -107,7 +108,7 @@ impl Flags {
                         kind: NoticeKind::Different,
                         key: String::new(),
                         place: Some(Place::File(path)),
-                        text: format!("cannot be read, and its flags do not count: {error}"),
+                        text: format!("cannot be read, its flags are ignored: {error}"),
                     }),
                 }
             }
@@ -173,13 +174,13 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
             ("lines", "are not plain assignments")
         };
         parts.push(format!(
-            "{these} {} {are} and did not run: set flags from there in SERVER_JVMFLAGS or zoo.cfg",
+            "{these} {} {are} and did not run: set those flags in SERVER_JVMFLAGS or zoo.cfg",
             lines.join(", ")
         ));
     }
     if !problems.unset.is_empty() {
         let names: Vec<_> = problems.unset.iter().map(|name| format!("${name}")).collect();
-        parts.push(format!("{} is not set and counts as empty", names.join(", ")));
+        parts.push(format!("{} is not set and is treated as empty", names.join(", ")));
     }
     (!parts.is_empty()).then(|| parts.join("; "))
 }

@@ -124,9 +124,8 @@ fn read_source(
                     kind: NoticeKind::Adjusted,
                     key: "encoding".to_owned(),
                     place: Some(Place::File(path.clone())),
-                    text:
-                        "holds letters beyond ASCII, which are read as ISO-8859-1, as Java does; \\uXXXX is unambiguous"
-                            .to_owned(),
+                    text: "non-ASCII characters are read as ISO-8859-1, as in Java; use \\uXXXX to be unambiguous"
+                        .to_owned(),
                 });
             }
             for entry in &entries {
@@ -158,7 +157,7 @@ pub(super) fn read_properties(path: &Path) -> Result<(Vec<properties::Entry>, bo
     let place = Some(Place::File(path.to_owned()));
     let bytes = fs::read(path).map_err(|error| {
         let problem = format!("cannot be read: {error}");
-        ConfigError::new(ErrorKind::Unreadable, problem, "name an existing zoo.cfg that the server's user may read")
+        ConfigError::new(ErrorKind::Unreadable, problem, "use an existing zoo.cfg that the server's user can read")
             .at(place)
     })?;
     // Editors on Windows put it there, and Java would take it for the begin of the first key.
@@ -197,8 +196,8 @@ fn assemble(
     if tree.extended_types && my_id.is_some_and(|id| id > 254) {
         return Err(ConfigError::new(
             ErrorKind::Conflict,
-            format!("the server's number {} does not go with extendedTypesEnabled=true", my_id.unwrap_or_default()),
-            "give it a number up to 254 in myid",
+            format!("server id {} is too large for extendedTypesEnabled=true", my_id.unwrap_or_default()),
+            "use an id of at most 254 in myid",
         ));
     }
     settings.notice_keys_without_effect();
@@ -233,7 +232,7 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
         return Err(ConfigError::new(
             ErrorKind::Conflict,
             "is true while enforce.auth.schemes is not set",
-            "say which schemes count, e.g. enforce.auth.schemes=digest",
+            "list the accepted schemes, e.g. enforce.auth.schemes=digest",
         )
         .key(&enabled.key)
         .at(Some(enabled.place)));
@@ -248,7 +247,7 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
     };
     if let Some(stranger) = names.iter().find(|name| !is_there(name)) {
         let problem = format!("this server does not have the authentication scheme \"{stranger}\"");
-        return Err(unprotected(&schemes, problem, "name digest, ip, or sasl or x509 with their authProvider.N"));
+        return Err(unprotected(&schemes, problem, "use digest or ip, or enable sasl or x509 with authProvider.N"));
     }
     if names.iter().all(|name| name == "sasl") {
         notice_lockout(settings, security, &schemes);
@@ -275,20 +274,20 @@ fn storage(settings: &mut Settings) -> Result<StorageConfig, ConfigError> {
         ));
     };
     let data_log_dir = settings.text("dataLogDir").unwrap_or_else(|| data_dir.clone());
-    let retain = settings.int("autopurge.snapRetainCount", "give a number of snapshots, at least 3")?;
+    let retain = settings.int("autopurge.snapRetainCount", "use a number of snapshots, at least 3")?;
     let mut autopurge = Autopurge { retain: 3, when: PurgeWhen::AfterSnapshot };
     if let Some(retain) = retain {
         autopurge.retain = u32::try_from(retain).unwrap_or_default().max(3);
         if retain < 3 {
             let setting = settings.text("autopurge.snapRetainCount").expect("it was just read");
-            settings.adjusted(&setting, "at least 3 snapshots are kept: 3 counts");
+            settings.adjusted(&setting, "must be at least 3, using 3");
         }
     }
     if let Some(setting) = settings.text("autopurge.purgeInterval") {
         let Some(interval) = parse_interval(&setting.value, 3_600_000) else {
             return Err(setting.refuse(
                 format!("\"{}\" is not an interval", setting.value),
-                "give hours, or a number with s, m, h or d; 0 turns purging off",
+                "use hours, or a number with s, m, h or d; 0 turns purging off",
             ));
         };
         autopurge.when = match u64::try_from(interval) {
@@ -308,7 +307,7 @@ fn storage(settings: &mut Settings) -> Result<StorageConfig, ConfigError> {
     let mut snap_count = settings.lenient_int("snapCount", 100_000);
     if snap_count < 2 {
         let setting = settings.text("snapCount").expect("its default is not below 2");
-        settings.adjusted(&setting, "must be 2 or more: 2 counts");
+        settings.adjusted(&setting, "must be at least 2, using 2");
         snap_count = 2;
     }
     let kib =
@@ -340,20 +339,21 @@ fn segment_bytes(settings: &mut Settings) -> u64 {
     if !(KIB_MIN..=KIB_MAX).contains(&kib) {
         kib = kib.clamp(KIB_MIN, KIB_MAX);
         let setting = settings.text(key).expect("the default is within bounds");
-        settings.adjusted(&setting, format!("a log segment has {KIB_MIN} to {KIB_MAX} KiB: {kib} counts"));
+        settings.adjusted(&setting, format!("segment size must be {KIB_MIN} to {KIB_MAX} KiB, using {kib}"));
     }
     kib.unsigned_abs() * 1024
 }
 
 fn absolute(setting: &Setting) -> Result<PathBuf, ConfigError> {
-    std::path::absolute(&setting.value)
-        .map_err(|error| setting.refuse(format!("\"{}\" is no folder: {error}", setting.value), "name a folder"))
+    std::path::absolute(&setting.value).map_err(|error| {
+        setting.refuse(format!("\"{}\" is not a valid path: {error}", setting.value), "set it to a folder")
+    })
 }
 
 /// `clientPort` and `clientPortAddress`, and the pair for TLS.
 fn listen(settings: &mut Settings) -> Result<(Option<Listen>, Option<Listen>), ConfigError> {
     let pair = |settings: &mut Settings, port: &'static str, address: &'static str| {
-        let number = settings.int(port, "give a TCP port, e.g. 2181")?;
+        let number = settings.int(port, "use a TCP port, e.g. 2181")?;
         let host = settings.text(address);
         let Some(number) = number else {
             return match host {
@@ -369,12 +369,13 @@ fn listen(settings: &mut Settings) -> Result<(Option<Listen>, Option<Listen>), C
         };
         let port = u16::try_from(number).map_err(|_| {
             let setting = settings.text(port).expect("it was just read");
-            setting.refuse(format!("{number} is not a TCP port"), "give a number from 0 to 65535")
+            setting.refuse(format!("{number} is not a TCP port"), "use a number from 0 to 65535")
         })?;
         let host = match host {
             None => None,
-            Some(host) => resolve(&host.value)
-                .map_err(|problem| host.refuse(problem, "give an address of this machine, or 0.0.0.0 for all"))?,
+            Some(host) => resolve(&host.value).map_err(|problem| {
+                host.refuse(problem, "use an address of this machine, or 0.0.0.0 for all interfaces")
+            })?,
         };
         Ok(Some(Listen { host, port }))
     };
@@ -383,14 +384,14 @@ fn listen(settings: &mut Settings) -> Result<(Option<Listen>, Option<Listen>), C
 }
 
 fn no_port(settings: &Settings) -> ConfigError {
-    missing(settings, "clientPort", "is not set, so that nothing could connect", "set it: clientPort=2181")
+    missing(settings, "clientPort", "is not set, so no client could connect", "set it: clientPort=2181")
 }
 
 /// The error for a key that has to be set. It names the line with a misspelling of the key, if there is one.
 fn missing(settings: &Settings, key: &str, problem: &str, advice: &str) -> ConfigError {
     let error = |advice: String, place| ConfigError::new(ErrorKind::Missing, problem, advice).key(key).at(place);
     match settings.misspelling_of(key) {
-        Some(typo) => error(format!("did you mean {key} where {} is set?", typo.key), Some(typo.place.clone())),
+        Some(typo) => error(format!("did you mean {key} instead of {}?", typo.key), Some(typo.place.clone())),
         None => error(advice.to_owned(), settings.file.clone()),
     }
 }
@@ -413,8 +414,9 @@ fn client_address(own: &HostPort, from_static: Option<Listen>, line: &MemberLine
     let refuse = |kind, problem: String, advice: &str| {
         ConfigError::new(kind, problem, advice).key(&line.key).at(Some(line.place.clone()))
     };
-    let host = resolve(&own.host)
-        .map_err(|problem| refuse(ErrorKind::Value, problem, "give an address of this machine, or 0.0.0.0 for all"))?;
+    let host = resolve(&own.host).map_err(|problem| {
+        refuse(ErrorKind::Value, problem, "use an address of this machine, or 0.0.0.0 for all interfaces")
+    })?;
     let listen = Listen { host, port: own.port };
     if let Some(other) = from_static
         && if other.host.is_some() { other != listen } else { other.port != listen.port }
@@ -426,12 +428,12 @@ fn client_address(own: &HostPort, from_static: Option<Listen>, line: &MemberLine
 }
 
 fn session(settings: &mut Settings) -> Result<SessionConfig, ConfigError> {
-    let tick = settings.int("tickTime", "give milliseconds, e.g. 2000")?.unwrap_or(3000);
+    let tick = settings.int("tickTime", "use milliseconds, e.g. 2000")?.unwrap_or(3000);
     if tick <= 0 {
         let setting = settings.text("tickTime").expect("its default is positive");
-        return Err(setting.refuse(format!("{tick} is not a length of time"), "give milliseconds, e.g. 2000"));
+        return Err(setting.refuse(format!("{tick} is not a positive duration"), "use milliseconds, e.g. 2000"));
     }
-    let advice = "give milliseconds, or -1 for a multiple of tickTime";
+    let advice = "use milliseconds, or -1 for a multiple of tickTime";
     let ticks = |number: i32| i64::from(tick) * i64::from(number);
     let bound = |value: Option<i32>, default: i64| match value {
         None | Some(-1) => default,
@@ -445,14 +447,15 @@ fn session(settings: &mut Settings) -> Result<SessionConfig, ConfigError> {
         return Err(ConfigError::new(
             ErrorKind::Conflict,
             format!("minSessionTimeout ({min} ms) is larger than maxSessionTimeout ({max} ms)"),
-            "set both so that the first is not the larger; by default they are 2 and 20 ticks",
+            "lower the minimum or raise the maximum; the defaults are 2 and 20 ticks",
         )
         .key(key)
         .at(setting.map(|setting| setting.place)));
     }
     let milliseconds = |value: i64| {
         let millis = u32::try_from(value.max(0)).ok().filter(|&value| value <= i32::MAX.unsigned_abs());
-        millis.ok_or_else(|| ConfigError::new(ErrorKind::Value, "a session timeout beyond 24 days", "lower tickTime"))
+        millis
+            .ok_or_else(|| ConfigError::new(ErrorKind::Value, "the session timeout exceeds 24 days", "lower tickTime"))
     };
     Ok(SessionConfig {
         tick_ms: tick.unsigned_abs(),
@@ -494,7 +497,7 @@ fn quorum(
     if let Some(3) | None = settings.int("electionAlg", "only 3 is supported: remove the line")? {
     } else {
         let setting = settings.text("electionAlg").expect("it was just read");
-        return Err(setting.refuse(format!("{} is not supported", setting.value), "only 3 is: remove the line"));
+        return Err(setting.refuse(format!("{} is not supported", setting.value), "use 3, or remove the line"));
     }
     let stated_role = match settings.text("peerType") {
         None => PeerType::Participant,
@@ -502,9 +505,9 @@ fn quorum(
             setting.refuse(format!("\"{}\" is not a role", setting.value), "write participant or observer")
         })?,
     };
-    let init_limit = settings.int("initLimit", "give a number of ticks, e.g. 10")?.unwrap_or(0);
-    let sync_limit = settings.int("syncLimit", "give a number of ticks, e.g. 5")?.unwrap_or(0);
-    let connect_limit = settings.int("connectToLearnerMasterLimit", "give a number of ticks")?.unwrap_or(0);
+    let init_limit = settings.int("initLimit", "use a number of ticks, e.g. 10")?.unwrap_or(0);
+    let sync_limit = settings.int("syncLimit", "use a number of ticks, e.g. 5")?.unwrap_or(0);
+    let connect_limit = settings.int("connectToLearnerMasterLimit", "use a number of ticks")?.unwrap_or(0);
     let local_sessions = settings.boolean("localSessionsEnabled", false)?;
     let local_sessions_upgrading = settings.boolean("localSessionsUpgradingEnabled", false)?;
     let oracle = settings.text("oraclePath");
@@ -534,7 +537,7 @@ fn quorum(
     if participants == 0 && !standalone_enabled {
         return invalid(
             "standaloneEnabled=false without a participant",
-            "add server.N lines, or remove standaloneEnabled=false to serve alone",
+            "add server.N lines, or remove standaloneEnabled=false to run standalone",
         );
     }
     let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
@@ -552,7 +555,7 @@ fn quorum(
                 kind: NoticeKind::Different,
                 key: line.key.clone(),
                 place: Some(line.place.clone()),
-                text: "the only participant: it serves alone, as in Apache's server".to_owned(),
+                text: "only one participant: running standalone, as Apache's server does".to_owned(),
             });
         }
         for key in ENSEMBLE_KEYS {
@@ -575,13 +578,13 @@ fn quorum(
     };
     let Some(own) = own else {
         return invalid(
-            &format!("no server.N line is this server's: myid says {my_id}"),
+            &format!("myid is {my_id}, but no server.N line has this id"),
             "add its line on all servers, or correct the file myid in dataDir",
         );
     };
     check_unprotected_quorum(settings, ssl_quorum)?;
     if let Some(setting) = oracle {
-        let problem = "is not built: two servers without it are no more available than one";
+        let problem = "is not supported, and without it two servers are no more available than one";
         return Err(ConfigError::new(
             ErrorKind::Ensemble,
             problem,
@@ -594,7 +597,7 @@ fn quorum(
     if peer_type != stated_role
         && let Some(setting) = settings.text("peerType")
     {
-        settings.adjusted(&setting, "this server's server.N line says otherwise and counts");
+        settings.adjusted(&setting, "ignored, this server's server.N line sets a different role");
     }
     let ticks = |number: i32| u32::try_from(number).unwrap_or_default();
     let quorum = QuorumConfig {
@@ -666,8 +669,8 @@ fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result
     let setting = settings.text(key).expect("it was just read as true");
     Err(ConfigError::new(
         ErrorKind::Unprotected,
-        "is not built yet, and without it everyone who reaches the ports between the servers would be one of them",
-        "remove it on all servers only if nobody else reaches these ports",
+        "is not supported yet, so anyone who can reach the quorum and election ports could act as a member",
+        "remove it on all servers, but only if no other host can reach these ports",
     )
     .key(&setting.key)
     .at(Some(setting.place)))
@@ -691,20 +694,23 @@ fn check_quorum_sasl(settings: &mut Settings) -> Result<(), ConfigError> {
 }
 
 fn client(settings: &mut Settings, listen: Option<Listen>, read_only_mode: bool) -> Result<ClientConfig, ConfigError> {
-    let backlog = settings.int("clientPortListenBacklog", "give a number of connections, or -1 for the default")?;
-    let per_address = settings.int("maxClientCnxns", "give a number of connections, or 0 for no limit")?.unwrap_or(60);
+    let backlog = settings.int("clientPortListenBacklog", "use a number of connections, or -1 for the default")?;
+    let per_address = settings.int("maxClientCnxns", "use a number of connections, or 0 for no limit")?.unwrap_or(60);
     let cnxns_max = settings.lenient_int("maxCnxns", 0);
     let limit = |number: i32| u32::try_from(number).ok().filter(|&number| number > 0);
     let request_len = settings.lenient_int("jute.maxbuffer", 0xf_ffff);
     let request_len_max = u32::try_from(request_len).ok().filter(|&len| len >= 64).ok_or_else(|| {
         let setting = settings.text("jute.maxbuffer").expect("its default is large enough");
-        setting.refuse(format!("{request_len} bytes are too few for any request"), "give bytes; the default is 0xfffff")
+        setting.refuse(
+            format!("{request_len} bytes are too few for any request"),
+            "use a size in bytes; the default is 0xfffff",
+        )
     })?;
     if let Some(setting) = settings.text("jute.maxbuffer")
         && let (Place::Line { file, .. }, Some(Place::File(own))) = (&setting.place, &settings.file)
         && file == own
     {
-        let text = "acts in this file; Apache's server reads it as a Java system property only";
+        let text = "takes effect in this file; Apache's server reads it only as a Java system property";
         settings.notice(NoticeKind::Different, &setting, text);
     }
     let sessionless = settings.lenient_int("nio.sessionlessCnxnTimeout", 10_000);
@@ -725,7 +731,7 @@ fn access(settings: &mut Settings, security: &SecurityConfig) -> Result<AccessCo
         None => DigestAlgorithm::default(),
         Some(setting) => DigestAlgorithm::from_name(&setting.value).ok_or_else(|| {
             setting.refuse(
-                format!("\"{}\" is not a digest algorithm of this server", setting.value),
+                format!("\"{}\" is not a supported digest algorithm", setting.value),
                 "use SHA1 (the default), SHA-224 to SHA-512, SHA3-224 to SHA3-512 or MD5",
             )
         })?,
@@ -742,11 +748,7 @@ fn access(settings: &mut Settings, security: &SecurityConfig) -> Result<AccessCo
             .filter(|digest| !digest.0.is_empty()),
     };
     if let Some(setting) = skip_acl.filter(|_| access.skip_acl) {
-        settings.notice(
-            NoticeKind::Unprotected,
-            &setting,
-            "no access control list is checked: everyone may do everything",
-        );
+        settings.notice(NoticeKind::Unprotected, &setting, "ACLs are not checked: every client has all permissions");
     }
     Ok(access)
 }
@@ -775,13 +777,13 @@ fn cores(settings: &mut Settings, machine: &Machine, log_folder: &Path) -> Resul
             Some(number) => Ok(Some(number)),
             None => {
                 let setting = settings.text(key).expect("it was just read");
-                Err(setting.refuse(format!("{number} is not within {least} and {most}"), advice))
+                Err(setting.refuse(format!("{number} is not between {least} and {most}"), advice))
             }
         }
     };
-    let core = "give the number of a core, as taskset counts them";
+    let core = "use a core number, as in taskset";
     let core_settings = CoreSettings {
-        shards: within(settings, "zoo.shards", 1, SHARDS_MAX, "give a number of shards")?,
+        shards: within(settings, "zoo.shards", 1, SHARDS_MAX, "use a number of shards")?,
         shard_cores: match settings.text("zoo.shard.cores") {
             None => None,
             Some(setting) => Some(cores::parse_list(&setting.value).ok_or_else(|| {
@@ -790,7 +792,7 @@ fn cores(settings: &mut Settings, machine: &Machine, log_folder: &Path) -> Resul
         },
         replica: within(settings, "zoo.replica.core", 0, 4095, core)?,
         log: within(settings, "zoo.log.core", 0, 4095, core)?,
-        spin_us: within(settings, "zoo.spin", 0, SPIN_US_MAX as usize, "give microseconds; 0 never spins")?
+        spin_us: within(settings, "zoo.spin", 0, SPIN_US_MAX as usize, "use microseconds; 0 disables spinning")?
             .map(|spin| u32::try_from(spin).expect("checked against SPIN_US_MAX")),
     };
     Cores::lay_out(&machine.cores, (machine.core_of_disk)(log_folder), &core_settings).map_err(|error| {

@@ -139,7 +139,7 @@ fn of_zoo_cfg(
     if let Some(line) = last.iter().find(|line| line.key != "version") {
         return Err(ConfigError::new(
             ErrorKind::Conflict,
-            "stands beside dynamicConfigFile",
+            "cannot be combined with dynamicConfigFile",
             format!("move it into {}", dynamic.value),
         )
         .key(&line.key)

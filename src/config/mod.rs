@@ -355,6 +355,6 @@ pub fn back_up(config: &Config) {
         && let ConfigFiles::Static(file) = &quorum.config_files
         && let Err(error) = dynamic::back_up(file)
     {
-        tracing::warn!(%error, "zoo.cfg could not be kept aside");
+        tracing::warn!(%error, "cannot back up zoo.cfg");
     }
 }

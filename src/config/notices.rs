@@ -45,13 +45,13 @@ impl Notices {
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (kind, words) in [
-            (NoticeKind::Unprotected, "asks for protection that this server does not give"),
+            (NoticeKind::Unprotected, "ignored, this server does not provide this protection"),
             (NoticeKind::Adjusted, "adjusted"),
-            (NoticeKind::Different, "acts differently here"),
-            (NoticeKind::NotBuilt, "without effect, not built yet"),
-            (NoticeKind::EnsembleOnly, "without effect on a single server"),
-            (NoticeKind::NoSuchPart, "without effect, tunes a part that this server does not have"),
-            (NoticeKind::Unknown, "without effect, not a known key"),
+            (NoticeKind::Different, "behaves differently in this server"),
+            (NoticeKind::NotBuilt, "ignored, not supported yet"),
+            (NoticeKind::EnsembleOnly, "ignored on a standalone server"),
+            (NoticeKind::NoSuchPart, "ignored, does not apply to this server"),
+            (NoticeKind::Unknown, "ignored, unknown key"),
         ] {
             let (plain, particular): (Vec<_>, Vec<_>) =
                 self.0.iter().filter(|notice| notice.kind == kind).partition(|notice| notice.text.is_empty());

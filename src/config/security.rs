@@ -122,10 +122,8 @@ fn providers(settings: &mut Settings) -> Vec<Provider> {
         }
     }
     for setting in strangers {
-        let text = format!(
-            "\"{}\" is a class that cannot be loaded here: nobody has an identity of its scheme",
-            setting.value
-        );
+        let text =
+            format!("cannot load the Java class \"{}\": no client can authenticate with its scheme", setting.value);
         settings.notice(NoticeKind::Unprotected, &setting, text);
     }
     found
@@ -147,14 +145,11 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
     let path = file.value.trim_start_matches('=');
     let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));
     let bytes = fs::read(&path).map_err(|error| {
-        file.refuse(
-            format!("{} cannot be read: {error}", path.display()),
-            "name a file that the server's user may read",
-        )
+        file.refuse(format!("{} cannot be read: {error}", path.display()), "use a file that the server's user can read")
     })?;
     let mut sections = jaas::parse(&String::from_utf8_lossy(&bytes)).map_err(|error| {
         let place = Place::Line { file: path.clone(), line: error.line };
-        ConfigError::new(ErrorKind::Syntax, error.to_string(), "write it as Java's login configurations are written")
+        ConfigError::new(ErrorKind::Syntax, error.to_string(), "use the syntax of JAAS login configuration files")
             .at(Some(place))
     })?;
     let Some(modules) = sections.remove(name) else {
@@ -165,9 +160,9 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
     let mut passwords = BTreeMap::new();
     for module in modules {
         if !module.class.ends_with("DigestLoginModule") {
-            let problem = format!("section {name} of {} asks for {}", path.display(), module.class);
-            let advice = "only DIGEST-MD5 (org.apache.zookeeper.server.auth.DigestLoginModule) is offered here: GSSAPI \
-                          (Kerberos) and other mechanisms are not built";
+            let problem = format!("section {name} of {} requires {}", path.display(), module.class);
+            let advice = "use DIGEST-MD5 (org.apache.zookeeper.server.auth.DigestLoginModule): GSSAPI (Kerberos) \
+                and other mechanisms are not supported";
             return Err(unprotected(&file, problem, advice));
         }
         for (option, password) in module.options {
@@ -180,7 +175,7 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
         *own = password.0;
     }
     if passwords.is_empty() {
-        let text = format!("section {name} of {} has no {USER_PREFIX}...: nobody can prove who he is", path.display());
+        let text = format!("section {name} of {} has no {USER_PREFIX}...: every SASL login will fail", path.display());
         settings.notice(NoticeKind::Different, &file, text);
     }
     Ok(Some(Users::new(passwords)))
@@ -225,11 +220,12 @@ impl StoreSettings {
     pub(super) fn load(&self, location: &Setting, purpose: Purpose) -> Result<Store, ConfigError> {
         let kind =
             StoreType::of(self.kind.as_ref().map(|kind| kind.value.as_str()), &location.value).map_err(|problem| {
-                self.kind.as_ref().unwrap_or(location).refuse(problem, "name its type: JKS, PEM or PKCS12")
+                self.kind.as_ref().unwrap_or(location).refuse(problem, "set the store type: JKS, PEM or PKCS12")
             })?;
         let password = self.password()?;
-        stores::read(Path::new(&location.value), kind, &password.0, purpose)
-            .map_err(|error| location.refuse(format!("{}: {error}", location.value), "mend it, or name another"))
+        stores::read(Path::new(&location.value), kind, &password.0, purpose).map_err(|error| {
+            location.refuse(format!("{}: {error}", location.value), "fix the store, or use another one")
+        })
     }
 
     /// The file counts more than the value (`X509Util.getPasswordFromConfigPropertyOrFile`).
@@ -238,7 +234,7 @@ impl StoreSettings {
             return Ok(Secret(self.password.as_ref().map(|setting| setting.value.clone()).unwrap_or_default()));
         };
         let text = fs::read_to_string(&path.value).map_err(|error| {
-            path.refuse(format!("{} cannot be read: {error}", path.value), "name a file that holds the password alone")
+            path.refuse(format!("{} cannot be read: {error}", path.value), "use a file that contains only the password")
         })?;
         Ok(Secret(text.strip_suffix('\n').map_or(text.as_str(), |text| text).to_owned()))
     }
@@ -259,14 +255,14 @@ fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConf
         .or_else(|| settings.text("client.portUnification").filter(|_| port_unification))
     else {
         if let Some(location) = keys.location {
-            let text = "acts only with secureClientPort or client.portUnification";
+            let text = "ignored without secureClientPort or client.portUnification";
             settings.notice(NoticeKind::Different, &location, text);
         }
         return Ok(None);
     };
     refused?;
     let Some(location) = keys.location.clone() else {
-        return Err(by.refuse("TLS needs a private key, and ssl.keyStore.location is not set", "name a key store"));
+        return Err(by.refuse("TLS needs a private key, and ssl.keyStore.location is not set", "set a key store"));
     };
     let identities = keys.load(&location, Purpose::Keys)?.keys;
     let (trusted, trust_setting) = match (client_auth, &trust.location) {
@@ -274,11 +270,12 @@ fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConf
         (_, Some(location)) => (trust.load(location, Purpose::Trust)?.trusted, Some(location)),
         (_, None) => {
             let problem = "clients are asked for a certificate, and ssl.trustStore.location is not set";
-            return Err(by.refuse(problem, "name a trust store, or set ssl.clientAuth=none"));
+            return Err(by.refuse(problem, "set a trust store, or ssl.clientAuth=none"));
         }
     };
-    let (own_keys, problems) = Keys::load(identities)
-        .map_err(|error| location.refuse(format!("{}: {error}", location.value), "mend the store, or name another"))?;
+    let (own_keys, problems) = Keys::load(identities).map_err(|error| {
+        location.refuse(format!("{}: {error}", location.value), "fix the store, or use another one")
+    })?;
     for problem in problems {
         settings.notice(NoticeKind::Different, &location, format!("one of several keys is not used: {problem}"));
     }
@@ -287,7 +284,7 @@ fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConf
             TlsError::Trusted(..) | TlsError::NobodyTrusted => trust_setting.unwrap_or(&by),
             _ => &by,
         };
-        setting.refuse(format!("{}: {error}", setting.value), "mend the store, or name another")
+        setting.refuse(format!("{}: {error}", setting.value), "fix the store, or use another one")
     })?;
     let handshakes_max = u32::try_from(limit).ok().filter(|limit| *limit > 0);
     Ok(Some(TlsConfig { listen, port_unification, acceptor, handshakes_max }))
@@ -299,18 +296,18 @@ fn refused_checks(settings: &mut Settings) -> Result<(), ConfigError> {
     for (key, what) in [("ssl.crl", "revocation lists are"), ("ssl.ocsp", "OCSP is")] {
         if settings.flag(key, false) {
             let setting = settings.text(key).expect("it was just read as true");
-            let problem = format!("{what} not looked at here, and revoked certificates would be believed");
+            let problem = format!("{what} not supported, so revoked certificates would be accepted");
             return Err(unprotected(&setting, problem, "remove it only if no certificate is ever revoked"));
         }
     }
     if settings.flag("ssl.clientHostnameVerification", false) && verifies_names {
         let setting = settings.text("ssl.clientHostnameVerification").expect("it was just read as true");
-        let problem = "the names of clients' hosts are not compared with their certificates here";
-        return Err(unprotected(&setting, problem, "remove it if the certificate alone is proof enough"));
+        let problem = "verification of client host names is not supported";
+        return Err(unprotected(&setting, problem, "remove it if a trusted certificate is sufficient"));
     }
     for (key, default) in [("ssl.context.supplier.class", ""), ("ssl.authProvider", "x509")] {
         if let Some(setting) = settings.text(key).filter(|setting| setting.value != default) {
-            let problem = format!("\"{}\" is a class of Java", setting.value);
+            let problem = format!("cannot load the Java class \"{}\"", setting.value);
             return Err(unprotected(
                 &setting,
                 problem,
@@ -350,11 +347,11 @@ pub(super) fn protocols(settings: &mut Settings) -> Result<Vec<Protocol>, Config
         }
     }
     if protocols.is_empty() {
-        let problem = format!("none of \"{}\" is spoken here", setting.value);
-        return Err(setting.refuse(problem, "name TLSv1.2, TLSv1.3 or both"));
+        let problem = format!("none of \"{}\" is supported", setting.value);
+        return Err(setting.refuse(problem, "use TLSv1.2, TLSv1.3 or both"));
     }
     if !strangers.is_empty() {
-        settings.adjusted(&setting, format!("{} is not spoken here and does not count", strangers.join(", ")));
+        settings.adjusted(&setting, format!("{} is not supported and is ignored", strangers.join(", ")));
     }
     Ok(protocols)
 }
@@ -365,11 +362,11 @@ pub(super) fn suites(settings: &mut Settings) -> Result<Option<Vec<String>>, Con
     let (suites, strangers): (Vec<String>, Vec<String>) =
         setting.value.split(',').map(|name| name.trim().to_owned()).partition(|name| known.contains(name));
     if suites.is_empty() {
-        let problem = format!("none of \"{}\" is known here", setting.value);
-        return Err(setting.refuse(problem, format!("name some of {}", known.join(","))));
+        let problem = format!("none of \"{}\" is supported", setting.value);
+        return Err(setting.refuse(problem, format!("choose from {}", known.join(","))));
     }
     if !strangers.is_empty() {
-        settings.adjusted(&setting, format!("{} is not known here and does not count", strangers.join(", ")));
+        settings.adjusted(&setting, format!("{} is not supported and is ignored", strangers.join(", ")));
     }
     Ok(Some(suites))
 }

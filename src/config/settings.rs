@@ -89,7 +89,7 @@ impl Settings {
         let Some(setting) = self.text(key) else { return default };
         let value = setting.value.eq_ignore_ascii_case("true");
         if !value && !setting.value.eq_ignore_ascii_case("false") {
-            self.adjusted(&setting, format!("\"{}\" counts as false, as in Apache's server", setting.value));
+            self.adjusted(&setting, format!("\"{}\" is treated as false, as in Apache's server", setting.value));
         }
         value
     }
@@ -100,7 +100,7 @@ impl Settings {
         match decode(&setting.value).filter(|number| (least..=most).contains(number)) {
             Some(number) => number,
             None => {
-                let text = format!("\"{}\" is not a number of its range: {default} counts instead", setting.value);
+                let text = format!("\"{}\" is not a number in the valid range, using {default}", setting.value);
                 self.adjusted(&setting, text);
                 default
             }
@@ -139,9 +139,8 @@ impl Settings {
                 Effect::None(kind) | Effect::NoneUnlessFalse(kind) => kind,
             };
             let text = match kind {
-                NoticeKind::Unknown => spelling::nearest(key).map_or_else(String::new, |meant| {
-                    format!("not a known key, without effect; did you mean {meant}?")
-                }),
+                NoticeKind::Unknown => spelling::nearest(key)
+                    .map_or_else(String::new, |meant| format!("ignored, unknown key; did you mean {meant}?")),
                 _ => String::new(),
             };
             let (key, place) = (setting.key.clone(), Some(setting.place.clone()));

@@ -50,7 +50,7 @@ def fails_and_recovers(fault):
         assert code > 0 or (code == -signal.SIGABRT and fault.startswith("panic")), f"{fault}: ended with {code}:\n{said}"
         assert "injected by a test" in said and "zoo-server: " in said, f"{fault}: no clear message:\n{said}"
         if fault.startswith("panic"):
-            assert "please report it" in said, said
+            assert "please report this bug" in said, said
         else:
             say_no_panic(said)
         assert not refused, f"{fault}: {len(refused)} requests were refused by a server that ends"

@@ -196,7 +196,7 @@ def log_folder_that_is_not_mounted():
                 os.mkdir(log)
                 for _ in range(2):
                     code, said = server.fails_to_start()
-                    assert code == 3 and f"{log}/zoo-1" in said and "holds no log" in said and "mounted" in said, (code, said)
+                    assert code == 3 and f"{log}/zoo-1" in said and "log is missing" in said and "mounted" in said, (code, said)
                     say_no_panic(said)
                 shutil.rmtree(log)
                 os.rename(away, log)

@@ -11,28 +11,28 @@ use super::keys::Distribution;
 use crate::cli::client_tls::TlsArgs;
 
 const AFTER_HELP: &str = "\
-A closed loop keeps --outstanding requests on the way on each connection; latency counts from when a request's batch was written.
-With --rate, requests are due at even intervals whatever the server does; latency counts from the instant each was due, so time in
-which the server stands still is in the figures (no coordinated omission).
+A closed loop keeps --outstanding requests in flight on each connection. Latency is measured from the time
+a request's batch was written. With --rate, requests are due at fixed intervals, and latency is measured from
+the due time. The results therefore include server stalls (no coordinated omission).
 
-Below --root the tool makes what the workload needs, and removes it afterwards. It refuses a root that is there already, unless
---reuse is given; what was there then stays.
+The tool creates the workload's znodes below --root and removes them afterwards. It refuses an existing root
+unless --reuse is given; existing znodes are then kept.
 
 Examples:
-  zoo-server bench get                                     reads from 127.0.0.1:2181, as many as it can answer
+  zoo-server bench get                                     reads from 127.0.0.1:2181, as fast as possible
   zoo-server bench set --hosts a:2181,b:2181,c:2181        durable writes, connections spread over an ensemble
-  zoo-server bench mix --write-percent 10 --rate 20000     latency at a load that the server can carry
+  zoo-server bench mix --write-percent 10 --rate 20000     latency at a load that the server can sustain
   zoo-server bench get --keys 1000000 --prepare-only       fill a tree of a million znodes, then
   zoo-server bench get --keys 1000000 --reuse              ... read from it, as often as you like
-  zoo-server bench set --connections 1 --outstanding 1     a lone writer
+  zoo-server bench set --connections 1 --outstanding 1     a single writer
   zoo-server bench watch --watchers 10000                  one write, ten thousand events
-  zoo-server bench get --json ours.json --name ours        keep a run, then
-  zoo-server bench report ours.json theirs.json -o report.html    ... lay several side by side
+  zoo-server bench get --json ours.json --name ours        save a run, then
+  zoo-server bench report ours.json theirs.json -o report.html    ... compare several runs
 
 Exit codes:
-  0  every answer was good
-  1  errors or wrong answers were counted, or the run could not be made
-  2  the command line is wrong";
+  0  all responses were correct
+  1  there were errors or wrong answers, or the run failed
+  2  invalid command line";
 
 /// Puts load on any server that speaks the ZooKeeper protocol, and measures it.
 #[derive(Args, Clone, Debug)]
@@ -63,36 +63,36 @@ impl BenchArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum BenchCommand {
-    /// Lay recorded runs side by side on one page for a browser.
+    /// Compare saved runs in an HTML report.
     Report(ReportArgs),
 }
 
-/// Which runs, and where the page goes.
+/// Options of `bench report`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ReportArgs {
-    /// What `--json` wrote.
+    /// Files written by `--json`.
     #[arg(value_name = "RUN.json", required = true)]
     pub(super) runs: Vec<PathBuf>,
 
-    /// The page: one file that needs nothing else, and asks nobody for anything.
+    /// Output file: a self-contained HTML report.
     #[arg(short, long, value_name = "REPORT.html")]
     pub(super) output: PathBuf,
 
-    /// What stands at its head.
+    /// Title of the report.
     #[arg(long, default_value = "zoo-server bench")]
     pub(super) title: String,
 }
 
-/// What is done to the server.
+/// The kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Workload {
     /// getData of keys
     Get,
     /// setData of keys
     Set,
-    /// create, each connection below a parent of its own
+    /// create, with a separate parent for each connection
     Create,
-    /// delete of a stock of --keys znodes, which is made again, unmeasured, whenever it is used up
+    /// delete of --keys znodes, which are recreated (not measured) whenever they run out
     Delete,
     /// exists of keys
     Exists,
@@ -102,13 +102,13 @@ pub(super) enum Workload {
     Mix,
     /// A multi of --multi-ops setData
     Multi,
-    /// create and delete of ephemeral znodes in turn
+    /// Alternating create and delete of ephemeral znodes
     Ephemeral,
-    /// Lives of sessions: connect, create an ephemeral znode, close; each connection one life after the other
+    /// Session lifecycle: each connection repeatedly connects, creates an ephemeral znode and closes
     Session,
-    /// One setData after the other to a znode on which --watchers connections have watches; latency until each has its event
+    /// Repeated setData on a znode that --watchers connections watch; measures the latency of each event
     Watch,
-    /// Sessions opened (and closed again) as fast as --connections at a time can
+    /// Open and close sessions as fast as possible, --connections at a time
     Connect,
 }
 
@@ -150,7 +150,7 @@ impl Workload {
 /// One run.
 #[derive(Args, Clone, Debug)]
 pub(super) struct LoadArgs {
-    /// What to do.
+    /// The workload to run.
     #[arg(value_enum, value_name = "WORKLOAD")]
     pub(super) workload: Workload,
 
@@ -158,27 +158,27 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:2181", help_heading = "Load")]
     pub(super) hosts: String,
 
-    /// Connections, each with a session of its own.
+    /// Number of connections, each with its own session.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Load")]
     pub(super) connections: u32,
 
-    /// Requests outstanding on each connection at most.
+    /// Maximum number of requests in flight per connection.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Load")]
     pub(super) outstanding: u32,
 
-    /// Requests a second in all; absent: as many as are answered.
+    /// Total requests per second (default: as fast as the server responds).
     #[arg(long, value_name = "N", value_parser = parse_rate, help_heading = "Load")]
     pub(super) rate: Option<f64>,
 
-    /// How long is measured: 10s, 500ms, 2m.
+    /// Duration of the measurement: 10s, 500ms, 2m.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time, help_heading = "Load")]
     pub(super) duration: Duration,
 
-    /// How long the load runs before that.
+    /// How long the load runs before the measurement starts.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_time, help_heading = "Load")]
     pub(super) warm_up: Duration,
 
-    /// Threads of this tool; one drives more than a million requests a second.
+    /// Load generator threads; one can send more than a million requests per second.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024), help_heading = "Load")]
     pub(super) threads: u32,
 
@@ -186,51 +186,51 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=64 << 20), help_heading = "Work")]
     pub(super) data: u32,
 
-    /// Znodes to work on (1000; for delete the stock, 100000).
+    /// Number of znodes to use (default: 1000, or 100000 for delete).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000_000), help_heading = "Work")]
     pub(super) keys: Option<u32>,
 
-    /// How they are chosen.
+    /// How keys are chosen.
     #[arg(long, value_enum, default_value = "uniform", help_heading = "Work")]
     pub(super) distribution: Distribution,
 
-    /// For mix: how many of a hundred requests write.
+    /// For mix: percentage of writes.
     #[arg(long, value_name = "P", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=100), help_heading = "Work")]
     pub(super) write_percent: u32,
 
-    /// For multi: how many setData are in each.
+    /// For multi: setData operations per request.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = "Work")]
     pub(super) multi_ops: u32,
 
-    /// For children: how many each key has.
+    /// For children: children per key.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
     pub(super) children: u32,
 
-    /// For watch: connections that watch; one more writes. Takes the place of --connections.
+    /// For watch: number of watching connections; one more connection writes. Replaces --connections.
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
     pub(super) watchers: u32,
 
-    /// The same seed chooses the same keys.
+    /// Random seed; the same seed chooses the same keys.
     #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Work")]
     pub(super) seed: u64,
 
-    /// Where the tool's znodes are.
+    /// Parent of all znodes that the tool creates.
     #[arg(long, value_name = "PATH", default_value = "/bench", help_heading = "Znodes")]
     pub(super) root: String,
 
-    /// Leave them there.
+    /// Keep the znodes after the run.
     #[arg(long, help_heading = "Znodes")]
     pub(super) keep: bool,
 
-    /// Take those that are there; they stay.
+    /// Use existing znodes, and keep them after the run.
     #[arg(long, help_heading = "Znodes")]
     pub(super) reuse: bool,
 
-    /// Make them, and end.
+    /// Create the znodes and exit.
     #[arg(long, help_heading = "Znodes")]
     pub(super) prepare_only: bool,
 
-    /// What the run is called in reports.
+    /// Name of the run in reports.
     #[arg(long, value_name = "LABEL", help_heading = "Result")]
     pub(super) name: Option<String>,
 
@@ -242,11 +242,11 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "PREFIX", help_heading = "Result")]
     pub(super) hgrm: Option<PathBuf>,
 
-    /// Ask each server's mntr before and after for the time that requests spend in its stages (zk_stage_*), and show it.
+    /// Show the time that requests spend in each server stage (zk_stage_* in mntr, read before and after the run).
     #[arg(long, help_heading = "Result")]
     pub(super) server_stages: bool,
 
-    /// Only the result.
+    /// Print only the result, without progress.
     #[arg(long, help_heading = "Result")]
     pub(super) quiet: bool,
 }
@@ -308,7 +308,7 @@ impl LoadArgs {
 fn parse_rate(text: &str) -> Result<f64, String> {
     match text.replace('_', "").parse::<f64>() {
         Ok(rate) if rate > 0.0 && rate <= 1e9 => Ok(rate),
-        _ => Err("write it as requests a second, above 0".to_owned()),
+        _ => Err("expected a positive number of requests per second".to_owned()),
     }
 }
 
@@ -325,7 +325,11 @@ fn parse_time(text: &str) -> Result<Duration, String> {
         "h" => number * 3600.0,
         _ => return Err(bad()),
     };
-    if seconds > 86_400.0 * 7.0 { Err("at most a week".to_owned()) } else { Ok(Duration::from_secs_f64(seconds)) }
+    if seconds > 86_400.0 * 7.0 {
+        Err("must not exceed one week".to_owned())
+    } else {
+        Ok(Duration::from_secs_f64(seconds))
+    }
 }
 
 #[cfg(test)]

@@ -251,8 +251,7 @@ impl Connection {
 
     /// Takes the answer to that; false if the session that it had is gone.
     pub(super) fn session_granted(&mut self, frame: &[u8]) -> Result<bool, &'static str> {
-        let response = ConnectResponse::decode(&mut Reader::new(frame))
-            .map_err(|_| "the answer to the request for a session cannot be read")?;
+        let response = ConnectResponse::decode(&mut Reader::new(frame)).map_err(|_| "malformed connect response")?;
         if response.timeout_ms <= 0 {
             self.forget_session();
             return Ok(false);

@@ -3,11 +3,11 @@
 /// How keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Distribution {
-    /// Every key as likely as any other.
+    /// All keys are equally likely.
     Uniform,
-    /// A few keys are asked for most of the time (Zipf's law with exponent 0.99, as in YCSB); key 0 is the most popular.
+    /// A few keys get most requests (Zipf's law with exponent 0.99, as in YCSB); key 0 is the most popular.
     Zipfian,
-    /// One after the other, round and round.
+    /// Keys in order, wrapping around at the end.
     Sequential,
 }
 

@@ -52,7 +52,7 @@ pub(super) fn run(args: &BenchArgs) -> ExitCode {
         (Some(args::BenchCommand::Report(words)), _) => report::run(words),
         (None, Some(load)) => runner::run(load, &args.tls),
         (None, None) => {
-            Err(runner::Failure::Usage("say what to do: zoo-server bench --help lists the workloads".to_owned()))
+            Err(runner::Failure::Usage("no workload given: zoo-server bench --help lists the workloads".to_owned()))
         }
     };
     match done {

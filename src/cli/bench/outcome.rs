@@ -158,7 +158,7 @@ impl Outcome {
             let (p99, max) = (lateness.value_at_quantile(0.99), lateness.max());
             let _ = writeln!(
                 out,
-                "\nRequests were written {} after they were due at p99, {} at most (it is in their latency).",
+                "\nSend delay after the due time: {} at p99, {} at most (included in the latencies).",
                 time(p99),
                 time(max)
             );
@@ -167,13 +167,13 @@ impl Outcome {
         if self.faults.unsent > 0 {
             let _ = writeln!(
                 out,
-                "\n{} requests were due and never made, because so many were outstanding already: the rate is more than is \
-                 carried.\nThey are in the latencies with the time that they had waited.",
+                "\n{} requests were due but never sent, because too many were outstanding: the rate is too \
+                 high.\nThe latencies include the time that they waited.",
                 grouped(self.faults.unsent)
             );
         }
         if self.faults.count() > 0 {
-            let _ = writeln!(out, "\nNOT GOOD:");
+            let _ = writeln!(out, "\nFAILURES:");
             for (name, count) in self.faults.errors_by_name() {
                 let _ = writeln!(out, "  {count:>12}  {name}");
             }
@@ -347,13 +347,13 @@ mod tests {
     #[test]
     fn people_see_what_went_wrong() {
         let mut outcome = outcome();
-        assert!(!outcome.to_table().contains("NOT GOOD"));
+        assert!(!outcome.to_table().contains("FAILURES"));
         outcome.faults.wrong = 3;
         outcome.faults.examples.push("get: not its data".to_owned());
         outcome.faults.unsent = 7;
         let table = outcome.to_table();
         assert!(table.contains("3  wrong answers") && table.contains("e.g. get: not its data"), "{table}");
-        assert!(table.contains("7 requests were due and never made"), "{table}");
+        assert!(table.contains("7 requests were due but never sent"), "{table}");
     }
 
     #[test]

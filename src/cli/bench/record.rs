@@ -241,7 +241,7 @@ impl Recorder {
     pub(super) fn lost(&mut self, why: &str, requests: u64) {
         self.faults.connections_lost += 1;
         self.faults.requests_lost += requests;
-        self.example(|| format!("the connection ended to {why}"));
+        self.example(|| format!("lost connection to {why}"));
     }
 
     fn example(&mut self, words: impl FnOnce() -> String) {

@@ -151,32 +151,32 @@ impl Requests {
 
     fn check_get(&self, key: u32, body: &[u8]) -> Result<(), &'static str> {
         let Some((data, stat)) = split_buffer(body) else {
-            return Err("an answer that cannot be read");
+            return Err("malformed response");
         };
         if stat.len() != Stat::LEN {
-            return Err("an answer that cannot be read");
+            return Err("malformed response");
         }
-        if self.pattern.is_of(data, key) { Ok(()) } else { Err("not the data that this key has") }
+        if self.pattern.is_of(data, key) { Ok(()) } else { Err("wrong data for this key") }
     }
 
     fn check_stat(&self, stat: &[u8]) -> Result<(), &'static str> {
         if stat.len() != Stat::LEN {
-            return Err("an answer that cannot be read");
+            return Err("malformed response");
         }
         if i32_at(stat, STAT_DATA_LENGTH) as usize == self.pattern.len() {
             Ok(())
         } else {
-            Err("a stat with another length of data")
+            Err("wrong dataLength in stat")
         }
     }
 
     fn check_set(&self, zxid: i64, stat: &[u8]) -> Result<(), &'static str> {
         self.check_stat(stat)?;
         if i32_at(stat, STAT_VERSION) < 1 {
-            return Err("a stat whose version says that nothing was set");
+            return Err("version in stat was not incremented");
         }
         if i64_at(stat, STAT_MZXID) > zxid {
-            return Err("a stat from after its own transaction");
+            return Err("mzxid in stat is newer than the zxid of the response");
         }
         Ok(())
     }
@@ -185,23 +185,23 @@ impl Requests {
         // Each name is a letter and the digits of a number.
         let names_len = 4 + self.children as usize * (4 + 1 + DIGITS);
         if body.len() != names_len + Stat::LEN || i32_at(body, 0) as u32 != self.children {
-            return Err("not the children that this key has");
+            return Err("wrong children for this key");
         }
         if i32_at(&body[names_len..], STAT_NUM_CHILDREN) as u32 == self.children {
             Ok(())
         } else {
-            Err("a stat with another number of children")
+            Err("wrong numChildren in stat")
         }
     }
 
     fn check_multi(&self, zxid: i64, body: &[u8]) -> Result<(), &'static str> {
         let each = MULTI_HEADER + Stat::LEN;
         if body.len() != self.numbers.len() * each + MULTI_HEADER {
-            return Err("a multi of which an operation failed, or an answer that cannot be read");
+            return Err("failed operation in multi, or malformed response");
         }
         for result in body[..self.numbers.len() * each].chunks_exact(each) {
             if i32_at(result, 0) != OpCode::SET_DATA.0 {
-                return Err("a multi of which an operation failed");
+                return Err("failed operation in multi");
             }
             self.check_set(zxid, &result[MULTI_HEADER..])?;
         }
@@ -224,7 +224,7 @@ pub(super) fn check_path(head: &[u8], connection: u32, number: u32, body: &[u8])
                     && tail[DIGITS + 1..] == digits(number)
             })
     });
-    if is_right { Ok(()) } else { Err("not the path that was asked for") }
+    if is_right { Ok(()) } else { Err("created path differs from the requested path") }
 }
 
 impl Work for Requests {
@@ -263,7 +263,7 @@ impl Work for Requests {
                 return true;
             }
             Workload::Delete | Workload::Session | Workload::Watch | Workload::Connect => {
-                panic!("{} is another work's", self.workload.name())
+                panic!("workload {} is not handled here", self.workload.name())
             }
         };
         let key = self.keys.next();
@@ -280,7 +280,7 @@ impl Work for Requests {
             Op::Multi => self.check_multi(zxid, body),
             Op::Create => self.check_create(connection.number, slot.key, body),
             Op::Delete => check_empty(body),
-            other => panic!("{} is no request of this work", other.name()),
+            other => panic!("unexpected operation {} in this workload", other.name()),
         }
     }
 
@@ -337,7 +337,7 @@ impl Work for Deletes<'_> {
 }
 
 pub(super) fn check_empty(body: &[u8]) -> Result<(), &'static str> {
-    if body.is_empty() { Ok(()) } else { Err("more than the success that was expected") }
+    if body.is_empty() { Ok(()) } else { Err("unexpected response body") }
 }
 
 /// A buffer or string, and what is behind it.

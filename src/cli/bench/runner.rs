@@ -110,16 +110,16 @@ fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
     }
     validate_path(&args.root).map_err(|error| usage(format!("--root: {error}")))?;
     if args.root == "/" || args.root == "/zookeeper" || args.root.starts_with("/zookeeper/") {
-        return Err(usage(format!("--root: {} is not for this tool; give it a znode of its own", args.root)));
+        return Err(usage(format!("--root: {} is reserved; choose a separate znode", args.root)));
     }
     if args.workload == Workload::Watch && args.threads > 1 {
-        return Err(usage("watch runs on one thread: leave --threads out".to_owned()));
+        return Err(usage("watch runs on one thread: omit --threads".to_owned()));
     }
     if args.threads > args.connections() {
         return Err(usage(format!("{} threads cannot share {} connections", args.threads, args.connections())));
     }
     if args.duration.is_zero() {
-        return Err(usage("--duration: nothing to measure".to_owned()));
+        return Err(usage("--duration must be greater than zero".to_owned()));
     }
     Ok(connect.hosts)
 }
@@ -176,10 +176,10 @@ impl<'a> Runner<'a> {
         let addresses = resolve(hosts)?;
         let names = || hosts.iter().map(|host| host.host.clone()).collect();
         let tls = tls.map(|connector| Arc::new(Tls { connector, names: names() }));
-        let limit = limits::raise_open_files().map_err(|error| format!("limits of open files: {error}"))?;
+        let limit = limits::raise_open_files().map_err(|error| format!("cannot raise the open file limit: {error}"))?;
         if limit.soft < u64::from(args.connections()) + FILES_SPARE {
             return Err(Failure::Run(format!(
-                "{} connections need more open files than this user may have ({}); raise the limit (ulimit -n)",
+                "{} connections exceed the limit of open files ({}); raise the limit (ulimit -n)",
                 args.connections(),
                 limit.soft
             )));
@@ -193,12 +193,12 @@ impl<'a> Runner<'a> {
             let numbers = (thread..args.connections()).step_by(args.threads as usize);
             let slots = args.outstanding.max(batch_outstanding(args)) as usize;
             let worker = Worker::new(base, &addresses, tls.as_ref(), numbers, slots);
-            workers.push(worker.map_err(|error| format!("cannot watch sockets: {error}"))?);
+            workers.push(worker.map_err(|error| format!("cannot poll sockets: {error}"))?);
         }
         let asked = Arc::clone(&stop);
         let signals = signal::watch(move |_| {
             if asked.swap(true, Ordering::Relaxed) {
-                eprintln!("zoo-server bench: asked to end twice; znodes may be left behind");
+                eprintln!("zoo-server bench: second signal, exiting now; znodes may be left behind");
                 std::process::exit(130);
             }
         });
@@ -269,7 +269,7 @@ impl<'a> Runner<'a> {
         match faults.errors.first_key_value() {
             None => Ok(()),
             Some((code, count)) => {
-                Err(Failure::Run(format!("{what}: {} of {total} were answered with {}", count, ErrorCode(*code))))
+                Err(Failure::Run(format!("{what}: {} of {total} requests failed with {}", count, ErrorCode(*code))))
             }
         }
     }
@@ -286,8 +286,8 @@ impl<'a> Runner<'a> {
         }
         if made.roots.last() != Some(&self.layout.root) && !args.reuse {
             return Err(Failure::Run(format!(
-                "{root} is there already, perhaps from a run that did not end well: --reuse takes what is there, --root \
-                 names another, `zoo-server shell deleteall {root}` removes it",
+                "{root} already exists, perhaps from an aborted run: use it with --reuse, choose another path \
+                 with --root, or remove it with `zoo-server shell deleteall {root}`",
                 root = self.layout.root
             )));
         }
@@ -306,7 +306,7 @@ impl<'a> Runner<'a> {
         if args.workload.wants_parents() {
             let template = create(&self.layout.parent(), &self.layout.pattern, 0, PERSISTENT);
             let count = args.connections();
-            self.batch("parents made", Op::Create, &template, &[], count.into(), share(count, args.threads))?;
+            self.batch("creating parents", Op::Create, &template, &[], count.into(), share(count, args.threads))?;
         }
         Ok(())
     }
@@ -316,8 +316,8 @@ impl<'a> Runner<'a> {
         if !self.stop.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let left = if self.args.prepare_only { "; the znodes that were made stay" } else { "" };
-        Err(Failure::Run(format!("interrupted while znodes were made{left}")))
+        let left = if self.args.prepare_only { "; the created znodes are kept" } else { "" };
+        Err(Failure::Run(format!("interrupted while creating znodes{left}")))
     }
 
     /// Makes the keys, and their children if the workload wants some, unless they are there; whether it made them.
@@ -330,14 +330,14 @@ impl<'a> Runner<'a> {
         let begin = Instant::now();
         let excused = if args.reuse { THERE } else { &[] };
         let template = create(&self.layout.key(), &self.layout.pattern, 0, PERSISTENT);
-        self.batch("znodes made", Op::Create, &template, excused, keys.into(), share(keys, args.threads))?;
+        self.batch("creating znodes", Op::Create, &template, excused, keys.into(), share(keys, args.threads))?;
         self.check_stop()?;
         let mut total = u64::from(keys);
         if args.workload == Workload::Children {
             let template = create(&self.layout.key_child(), &self.layout.pattern, 1, PERSISTENT);
             let count = u64::from(keys) * u64::from(args.children);
             let numbers = share_children(keys, args.children, args.threads);
-            self.batch("children made", Op::Create, &template, excused, count, numbers)?;
+            self.batch("creating children", Op::Create, &template, excused, count, numbers)?;
             self.check_stop()?;
             total += count;
         }
@@ -359,7 +359,7 @@ impl<'a> Runner<'a> {
         };
         if !self.layout.pattern.is_of(&data, 0) {
             return Err(Failure::Run(format!(
-                "{first} holds {} bytes that are not those of --data {}: give the same --data as when it was made",
+                "{first} holds {} bytes that do not match --data {}: use the same --data as when it was created",
                 data.len(),
                 args.data
             )));
@@ -448,7 +448,7 @@ impl<'a> Runner<'a> {
                 break;
             }
             // A part that was ended by the clock has left some of its stock.
-            self.batch("stock made", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
+            self.batch("creating znodes", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
             if self.stop.load(Ordering::Relaxed) {
                 break;
             }
@@ -512,14 +512,14 @@ impl<'a> Runner<'a> {
             let total = self.workers.iter().flat_map(counts).map(|(_, count)| u64::from(count)).sum();
             let template = delete(&self.layout.child());
             // One whose create was lost may not be there.
-            self.batch("znodes removed", Op::Delete, &template, GONE, total, move |worker, _| {
+            self.batch("removing znodes", Op::Delete, &template, GONE, total, move |worker, _| {
                 let counts = counts(worker);
                 Box::new(counts.into_iter().flat_map(|(number, count)| (0..count).map(move |child| [number, child])))
             })?;
         }
         if args.workload == Workload::Delete && made.has_scratch {
             let (template, count) = (delete(&self.layout.stock()), args.key_count());
-            self.batch("stock removed", Op::Delete, &template, GONE, count.into(), share(count, args.threads))?;
+            self.batch("removing znodes", Op::Delete, &template, GONE, count.into(), share(count, args.threads))?;
             self.control.delete(&self.layout.scratch)?;
         }
         if args.workload.wants_parents() && made.has_scratch {
@@ -530,7 +530,7 @@ impl<'a> Runner<'a> {
             }
             let (template, count) = (delete(&self.layout.parent()), args.connections());
             self.batch(
-                "parents removed",
+                "removing parents",
                 Op::Delete,
                 &template,
                 GONE_OR_IN_USE,
@@ -545,14 +545,14 @@ impl<'a> Runner<'a> {
                 let template = delete(&self.layout.key_child());
                 let count = u64::from(keys) * u64::from(args.children);
                 let numbers = share_children(keys, args.children, args.threads);
-                self.batch("children removed", Op::Delete, &template, GONE, count, numbers)?;
+                self.batch("removing children", Op::Delete, &template, GONE, count, numbers)?;
             }
             let template = delete(&self.layout.key());
-            self.batch("znodes removed", Op::Delete, &template, GONE, keys.into(), share(keys, args.threads))?;
+            self.batch("removing znodes", Op::Delete, &template, GONE, keys.into(), share(keys, args.threads))?;
         }
         for path in made.roots.iter().rev().filter(|_| !args.reuse) {
             if !self.control.delete(path)? {
-                self.screen.say(&format!("{path} stays: somebody else has znodes below it"));
+                self.screen.say(&format!("{path} was not removed: it contains other znodes"));
                 break;
             }
         }

@@ -73,13 +73,12 @@ pub(super) fn to_table(told: &[Told]) -> String {
         let (before, after) = match (&told.before, &told.after) {
             (Ok(before), Ok(after)) => (before, after),
             (Err(error), _) | (_, Err(error)) => {
-                let _ = writeln!(text, "\n{}: its stages could not be asked for: {error}", told.server);
+                let _ = writeln!(text, "\n{}: cannot read stage metrics: {error}", told.server);
                 continue;
             }
         };
         if after.is_empty() {
-            let _ =
-                writeln!(text, "\n{}: this server tells nothing of its stages (no zk_stage_* in mntr)", told.server);
+            let _ = writeln!(text, "\n{}: the server reports no stage metrics (no zk_stage_* in mntr)", told.server);
             continue;
         }
         let _ = writeln!(
@@ -144,7 +143,7 @@ mod tests {
         ];
         let table = to_table(&told);
         assert!(
-            table.contains("a:1: this server tells nothing") && table.contains("b:1: its stages could not"),
+            table.contains("a:1: the server reports no stage") && table.contains("b:1: cannot read stage"),
             "{table}"
         );
     }

@@ -66,7 +66,7 @@ impl Work for Watch {
             Op::Set => body.len() == Stat::LEN,
             _ => body.len() >= Stat::LEN + 4,
         };
-        if is_right { Ok(()) } else { Err("an answer that cannot be read") }
+        if is_right { Ok(()) } else { Err("malformed response") }
     }
 
     fn answered(&mut self, connection: &mut Connection, slot: Slot, _: u64, _: &mut Recorder) -> After {
@@ -90,16 +90,16 @@ impl Work for Watch {
         let mut reader = Reader::new(body);
         let event = reader.i32().and_then(|kind| Ok((kind, reader.i32()?, reader.ustring()?)));
         let Ok((kind, _, path)) = event else {
-            return Err("an event that cannot be read");
+            return Err("malformed watch event");
         };
         if connection.step != ARMED {
-            return Err("an event for a watch that was not left");
+            return Err("event for a watch that was not set");
         }
         if kind != EventType::NodeDataChanged as i32 || path != self.path {
-            return Err("an event of another kind or znode than the watch's");
+            return Err("watch event with wrong type or path");
         }
         let Some(since) = self.set_since else {
-            return Err("an event before anything was set");
+            return Err("watch event before the first setData");
         };
         connection.step = IDLE;
         self.armed -= 1;

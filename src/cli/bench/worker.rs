@@ -76,7 +76,7 @@ pub(super) trait Work {
         _now: u64,
         _record: &mut Recorder,
     ) -> Result<(), &'static str> {
-        Err("an event that nobody asked for")
+        Err("unexpected watch event")
     }
 
     /// Whether all has been asked. Works without an end are ended by their plan.
@@ -615,7 +615,7 @@ impl Worker {
         }
         let requests = self.put_down(at);
         record.lost(&format!("{address}: {lost}"), requests);
-        if plan.strict { Err(format!("the connection to {address} ended: {lost}")) } else { Ok(()) }
+        if plan.strict { Err(format!("lost connection to {address}: {lost}")) } else { Ok(()) }
     }
 
     /// Closes it until it is tried again, with the next host; how many requests were on their way.
@@ -705,7 +705,7 @@ impl<W: Work> Turn<'_, '_, W> {
         let mut after = After::Go;
         while let Some(head) = bytes[at..].first_chunk::<4>() {
             let len = usize::try_from(i32::from_be_bytes(*head)).ok().filter(|len| *len <= FRAME_LEN_MAX);
-            let len = len.ok_or(Lost::Protocol("a frame of unreasonable length"))?;
+            let len = len.ok_or(Lost::Protocol("invalid frame length"))?;
             let Some(frame) = bytes.get(at + 4..at + 4 + len) else {
                 break;
             };
@@ -739,7 +739,7 @@ impl<W: Work> Turn<'_, '_, W> {
 
     fn frame(&mut self, frame: &[u8]) -> Result<After, Lost> {
         let Some((header, body)) = frame.split_first_chunk::<16>() else {
-            return Err(Lost::Protocol("an answer shorter than its header"));
+            return Err(Lost::Protocol("truncated response header"));
         };
         let [x0, x1, x2, x3, z0, z1, z2, z3, z4, z5, z6, z7, e0, e1, e2, e3] = *header;
         let xid = i32::from_be_bytes([x0, x1, x2, x3]);
@@ -753,7 +753,7 @@ impl<W: Work> Turn<'_, '_, W> {
             -2 => return Ok(After::Go),
             _ => {}
         }
-        let slot = self.connection.answer(xid).ok_or(Lost::Protocol("an answer out of its turn"))?;
+        let slot = self.connection.answer(xid).ok_or(Lost::Protocol("response out of order"))?;
         let zxid = i64::from_be_bytes([z0, z1, z2, z3, z4, z5, z6, z7]);
         let error = i32::from_be_bytes([e0, e1, e2, e3]);
         if error != 0 {
@@ -761,7 +761,7 @@ impl<W: Work> Turn<'_, '_, W> {
                 self.record.error(error);
             }
         } else if zxid < self.connection.zxid_seen {
-            self.record.wrong(slot.op, "its zxid is older than the one of the answer before");
+            self.record.wrong(slot.op, "zxid is older than that of the previous response");
         } else {
             self.connection.zxid_seen = zxid;
             match self.work.check(self.connection, slot, zxid, body) {

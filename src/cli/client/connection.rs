@@ -391,7 +391,7 @@ impl Link {
     fn send(&mut self, frames: &[u8]) {
         self.last_send = Instant::now();
         if let Err(error) = self.stream.write_all(frames) {
-            debug!(%error, "the connection broke while a request was written");
+            debug!(%error, "cannot send request, closing connection");
             let _ = self.stream.socket().shutdown(Shutdown::Both);
         }
     }
@@ -499,7 +499,7 @@ impl Shared {
                     Ok(Some((stream, frames))) => {
                         any_served = true;
                         let end = self.serve(stream, frames);
-                        debug!(%host, %end, "the connection ended");
+                        debug!(%host, %end, "connection closed");
                         self.disconnected();
                     }
                     Ok(None) => {
@@ -507,7 +507,7 @@ impl Shared {
                         self.tell(&Event::of_connection(Event::EXPIRED));
                     }
                     Err(error) => {
-                        debug!(%host, %error, "no connection");
+                        debug!(%host, %error, "cannot connect");
                         problems.push(format!("{host}: {}", problem_text(&error)));
                     }
                 }
@@ -611,7 +611,7 @@ impl Shared {
             let silence = now.saturating_duration_since(last_receive);
             if silence >= silence_max {
                 let _ = stream.socket().shutdown(Shutdown::Both);
-                return io::Error::new(ErrorKind::TimedOut, "the server has been silent for too long");
+                return io::Error::new(ErrorKind::TimedOut, "timed out waiting for the server");
             }
             let mut wait = silence_max - silence;
             // A link that is locked is being written to: no ping is needed.
@@ -681,10 +681,7 @@ impl Shared {
         let mut state = self.state();
         let in_order = state.waiting.front().is_some_and(|first| first.xid == header.xid);
         if !in_order {
-            return Err(io::Error::new(
-                ErrorKind::InvalidData,
-                format!("an answer out of order: xid {}", header.xid.0),
-            ));
+            return Err(io::Error::new(ErrorKind::InvalidData, format!("response out of order: xid {}", header.xid.0)));
         }
         let Some(first) = state.waiting.pop_front() else { return Ok(()) };
         if header.zxid > state.last_zxid {
@@ -805,7 +802,7 @@ fn ping() -> Vec<u8> {
 /// An error without the number that the system has for it.
 fn problem_text(error: &io::Error) -> String {
     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
-        return "no answer in time".to_owned();
+        return "timed out".to_owned();
     }
     let text = error.to_string();
     text.split_once(" (os error").map_or_else(|| text.clone(), |(text, _)| text.to_lowercase())

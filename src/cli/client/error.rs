@@ -30,7 +30,7 @@ pub enum Error {
     #[error("{0}")]
     ConnectString(String),
     /// The server's answer is not the record that the protocol promises.
-    #[error("the server's answer cannot be read: {0}")]
+    #[error("malformed response from the server: {0}")]
     Answer(#[from] DecodeError),
 }
 

@@ -46,7 +46,7 @@ impl FrameReader {
     pub fn next_frame(&mut self) -> io::Result<Option<&[u8]>> {
         let Some(len) = self.buffer[self.start..self.end].first_chunk::<4>() else { return Ok(None) };
         let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= FRAME_LEN_MAX);
-        let len = len.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "a frame of unreasonable length"))?;
+        let len = len.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "invalid frame length"))?;
         let body = self.start + 4;
         if self.end - body < len {
             return Ok(None);

@@ -58,7 +58,7 @@ impl ConnectString {
 }
 
 fn parse_host(text: &str) -> Result<HostPort, Error> {
-    let bad = || Error::ConnectString(format!("not a host and a port: {text}"));
+    let bad = || Error::ConnectString(format!("invalid host:port: {text}"));
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {
             let (host, rest) = rest.split_once(']').ok_or_else(bad)?;

@@ -14,28 +14,27 @@ const SERVER_DEFAULT: &str = "localhost:2181";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 const AFTER_HELP: &str = "\
-Options (as of zkCli, before the command; one dash or two):
+Options (as in zkCli, before the command; one dash or two):
   -server HOST:PORT,.../CHROOT   servers to connect to [localhost:2181]
   -timeout MILLISECONDS          session timeout [30000]
-  -waitforconnection             wait for a server that is not there yet, up to the session timeout
+  -waitforconnection             wait until a server is available, up to the session timeout
   -r                             accept a read-only server
   -q, --quiet                    no notices, only answers and errors
   --json                         answers as JSON, see below
 
-TLS (of zkCli, -client-configuration and the properties, also from CLIENT_JVMFLAGS):
+TLS (-client-configuration, the properties and CLIENT_JVMFLAGS work as in zkCli):
   --tls                          connect with TLS; each of the next three options implies it
-  --cacert FILE                  PEM file with the authorities that sign servers' certificates [those of the system]
-  --cert FILE                    PEM file with the client's certificate, and its private key unless --key names that
+  --cacert FILE                  PEM file with the trusted CA certificates [those of the system]
+  --cert FILE                    PEM file with the client's certificate, and its private key unless --key is given
   --key FILE                     PEM file with the private key
   --no-hostname-check            accept a trusted certificate that is for another host name
   -client-configuration FILE     properties such as zookeeper.client.secure=true, zookeeper.ssl.trustStore.location
   -D KEY=VALUE                   one such property
 
-Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed (of
-several commands, the last one), and 127 if there is no such command.
+Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed (with several commands, the last one), and 127 if there is no such command.
 
 JSON: with --json, each command writes one line, an object with its name in \"command\". If it failed, the object has \"error\":
-{\"message\", \"code\", \"name\"}, with ZooKeeper's number and name of the error, or null for errors that have none. Else it has:
+{\"message\", \"code\", \"name\"}, with ZooKeeper's number and name of the error, or null for errors that have none. Otherwise:
   create                         path
   get                            path, data, data_base64, stat
   set, setAcl, stat              path, stat
@@ -57,13 +56,13 @@ Examples:
   zoo-server shell --cacert ca.pem --cert client.pem -server zk1:2281 get /app
   zoo-server shell -q --json get /app | jq -r .data";
 
-/// Talk to a ZooKeeper server, in the words of zkCli.
+/// Interactive shell with zkCli's commands.
 ///
 /// Without a command, reads commands from the terminal or from standard input. `help` lists them.
 #[derive(Args, Clone, Debug, Default)]
 #[command(override_usage = "zoo-server shell [OPTIONS] [COMMAND [ARGUMENTS]...]", after_help = AFTER_HELP)]
 pub struct ShellArgs {
-    /// See below. The command is run alone.
+    /// See below. If a command is given, the shell runs it and exits.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "OPTIONS AND COMMAND")]
     pub words: Vec<String>,
 }

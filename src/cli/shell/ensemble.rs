@@ -69,7 +69,7 @@ fn members_of_file(path: &str) -> Result<String, Failure> {
     let is_member = |line: &&str| ["server.", "group.", "weight."].iter().any(|start| line.starts_with(start));
     let lines: Vec<&str> = text.lines().map(str::trim).filter(is_member).collect();
     if lines.is_empty() {
-        return Err(format!("Error processing {path}: it names no server").into());
+        return Err(format!("Error processing {path}: no server.N lines").into());
     }
     Ok(lines.join("\n"))
 }

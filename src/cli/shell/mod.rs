@@ -92,7 +92,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let ended = if is_terminal { shell.edit_lines() } else { shell.read_lines() };
     if let Err(error) = ended {
-        screen.complain(format!("the shell cannot read on: {error}"));
+        screen.complain(format!("cannot read input: {error}"));
         shell.last = Ending::Failed;
     }
     shell.client.close();
@@ -310,7 +310,7 @@ fn connect(invocation: &Invocation, screen: &Arc<Screen>) -> Result<Client, Fail
         ..Options::new(ConnectString::parse(&invocation.server)?)
     };
     let client =
-        Client::start(options).map_err(|error| Failure::from(format!("no thread for the connection: {error}")))?;
+        Client::start(options).map_err(|error| Failure::from(format!("cannot start the client thread: {error}")))?;
     if invocation.wait_for_connection && !client.wait_connected(invocation.timeout) {
         return Err(client.refusal().into());
     }

@@ -33,7 +33,7 @@ impl Track {
         let text = String::from_utf8_lossy(text);
         let mut values = BTreeMap::new();
         for pair in text.split([',', ';']).filter(|pair| !pair.is_empty()) {
-            let bad = || Failure::from(format!("this is no quota: {text}"));
+            let bad = || Failure::from(format!("invalid quota: {text}"));
             let mut parts = pair.split('=');
             let (Some(key), Some(value)) = (parts.next(), parts.next()) else { return Err(bad()) };
             let value = if value.is_empty() { -1 } else { value.parse().map_err(|_| bad())? };

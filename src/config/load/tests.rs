@@ -223,14 +223,14 @@ fn a_file_of_an_editor_on_windows() {
 fn errors_say_where_and_what() {
     for (text, words) in [
         ("clientPort=2181", "zoo.cfg: dataDir: is not set; set it to the folder for the data: dataDir=/var/lib/zoo"),
-        ("dataDir=DIR", "zoo.cfg: clientPort: is not set, so that nothing could connect; set it: clientPort=2181"),
+        ("dataDir=DIR", "zoo.cfg: clientPort: is not set, so no client could connect; set it: clientPort=2181"),
         ("dataDir=DIR\nsecureClientPort=2281", "zoo.cfg:2: secureClientPort: TLS needs a private key"),
-        ("dataDir=DIR\nclientPort=x", "zoo.cfg:2: clientPort: \"x\" is not a whole number; give a TCP port"),
+        ("dataDir=DIR\nclientPort=x", "zoo.cfg:2: clientPort: \"x\" is not a whole number; use a TCP port"),
         ("dataDir=DIR\nclientPort=65536", "zoo.cfg:2: clientPort: 65536 is not a TCP port"),
         ("dataDir=DIR\nclientPortAddress=::1", "zoo.cfg:2: clientPortAddress: is set but clientPort is not"),
         ("dataDir=DIR\nclientPort=1\nclientPortAddress=300.1.1.1", "\"300.1.1.1\" is not an address"),
-        ("dataDir=DIR\nclientPort=1\ntickTime=0", "zoo.cfg:3: tickTime: 0 is not a length of time"),
-        ("dataDir=DIR\nclientPort=1\ntickTime=-5", "-5 is not a length of time"),
+        ("dataDir=DIR\nclientPort=1\ntickTime=0", "zoo.cfg:3: tickTime: 0 is not a positive duration"),
+        ("dataDir=DIR\nclientPort=1\ntickTime=-5", "-5 is not a positive duration"),
         (
             "dataDir=DIR\nclientPort=1\nminSessionTimeout=9\nmaxSessionTimeout=8",
             "zoo.cfg:3: minSessionTimeout: minSessionTimeout (9 ms) is larger than maxSessionTimeout (8 ms)",
@@ -245,8 +245,8 @@ fn errors_say_where_and_what() {
         ("dataDir=DIR\nclientPort=1\nautopurge.purgeInterval=", "autopurge.purgeInterval: \"\" is not an interval"),
         ("dataDir=DIR\nclientPort=1\nx=\\uZZZZ", "zoo.cfg:3: a \\u that is not followed by four"),
         ("dataDir=DIR\nclientPort=1\njute.maxbuffer=0", "jute.maxbuffer: 0 bytes are too few"),
-        ("dataDir=DIR\nclientPort=1\nDigestAuthenticationProvider.digestAlg=MD2", "\"MD2\" is not a digest"),
-        ("dataDir=DIR\nclientPort=1\nzoo.shards=0", "zoo.cfg:3: zoo.shards: 0 is not within 1 and 256"),
+        ("dataDir=DIR\nclientPort=1\nDigestAuthenticationProvider.digestAlg=MD2", "\"MD2\" is not a supported digest"),
+        ("dataDir=DIR\nclientPort=1\nzoo.shards=0", "zoo.cfg:3: zoo.shards: 0 is not between 1 and 256"),
         ("dataDir=DIR\nclientPort=1\nzoo.shard.cores=a", "zoo.cfg:3: zoo.shard.cores: \"a\" is not a list of cores"),
         ("dataDir=DIR\nclientPort=1\nzoo.log.core=7", "zoo.cfg:3: zoo.log.core: this process may not run on core 7"),
         (
@@ -292,8 +292,8 @@ fn adjustments_are_apaches() {
     assert_eq!((config.client.cnxns_max, config.client.cnxns_per_address_max), (None, None));
     assert!(config.storage.force_sync, "only a plain no turns it off");
     let notices = notices(&config);
-    assert!(notices.contains("zoo.cfg:3: autopurge.snapRetainCount: at least 3 snapshots"), "{notices}");
-    assert!(notices.contains("zoo.cfg:5: snapCount: must be 2 or more"), "{notices}");
+    assert!(notices.contains("zoo.cfg:3: autopurge.snapRetainCount: must be at least 3"), "{notices}");
+    assert!(notices.contains("zoo.cfg:5: snapCount: must be at least 2"), "{notices}");
     let segment = |lines: &str| with(lines).load().unwrap().storage.segment_bytes;
     assert_eq!(segment("preAllocSize=100\ntxnLogSizeLimitInKb=80"), 80 << 10);
     assert_eq!(segment("preAllocSize=100\ntxnLogSizeLimitInKb=8"), 64 << 10);
@@ -315,12 +315,12 @@ fn keys_without_effect_are_named_once() {
         [
             "zoo.cfg:11: forceSync: writes are acknowledged before they are durable: a power failure loses acknowledged \
              writes",
-            "asks for protection that this server does not give: audit.enable",
-            "without effect, not built yet: admin.serverPort, metricsProvider.httpPort",
-            "without effect on a single server: commitLogCount, leaderServes, sslQuorum",
-            "without effect, tunes a part that this server does not have: flushDelay",
-            "zoo.cfg:8: snapcount: not a known key, without effect; did you mean snapCount?",
-            "without effect, not a known key: noSuchKey",
+            "ignored, this server does not provide this protection: audit.enable",
+            "ignored, not supported yet: admin.serverPort, metricsProvider.httpPort",
+            "ignored on a standalone server: commitLogCount, leaderServes, sslQuorum",
+            "ignored, does not apply to this server: flushDelay",
+            "zoo.cfg:8: snapcount: ignored, unknown key; did you mean snapCount?",
+            "ignored, unknown key: noSuchKey",
         ]
     );
     assert!(config.notices.is_unprotected());
@@ -333,7 +333,7 @@ fn one_server_line_is_one_server() {
     assert_eq!(config.quorum, None);
     assert_eq!(config.my_id, Some(1));
     assert_eq!(config.client.listen.unwrap().to_string(), "127.0.0.1:2345");
-    assert!(notices(&config).contains("server.1: the only participant: it serves alone"));
+    assert!(notices(&config).contains("server.1: only one participant: running standalone"));
 
     let both = |lines: &str| {
         Zoo::new(&format!("dataDir=DIR\nserver.1=localhost:2888:3888;2345\n{lines}")).file("myid", "1").load()
@@ -360,7 +360,7 @@ fn an_ensemble_is_read_whole() {
     assert_eq!((quorum.ensemble.participants().count(), quorum.ensemble.observers().count()), (2, 1));
     assert!(quorum.local_sessions);
     assert_eq!(quorum.peer_type, PeerType::Participant);
-    assert!(notices(&config).contains("peerType: this server's server.N line says otherwise"));
+    assert!(notices(&config).contains("peerType: ignored, this server's server.N line sets a different role"));
     assert_eq!((quorum.connect_timeout_ms, quorum.handshake_timeout_ms, quorum.bind_tries_max), (5000, 15_000, 3));
     assert_eq!((quorum.notification_min_ms, quorum.notification_max_ms, quorum.dial_pause_ms), (200, 60_000, 100));
     assert_eq!((quorum.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (true, false, true));
@@ -410,7 +410,7 @@ fn the_keys_of_an_ensemble_act() {
 
     let alone = with("leaderServes=no\ncnxTimeout=7").load().unwrap();
     assert!(
-        notices(&alone).contains("without effect on a single server: cnxTimeout, leaderServes"),
+        notices(&alone).contains("ignored on a standalone server: cnxTimeout, leaderServes"),
         "{}",
         notices(&alone)
     );
@@ -419,10 +419,10 @@ fn the_keys_of_an_ensemble_act() {
 #[test]
 fn an_ensemble_that_would_be_served_wrongly_is_not_served() {
     for (my_id, lines, words) in [
-        ("4", "", "no server.N line is this server's: myid says 4"),
-        ("1", "sslQuorum=true", "sslQuorum: is not built yet, and without it everyone"),
-        ("1", "quorum.auth.enableSasl=true", "quorum.auth.enableSasl: is not built yet"),
-        ("1", "oraclePath=/o", "oraclePath: is not built"),
+        ("4", "", "myid is 4, but no server.N line"),
+        ("1", "sslQuorum=true", "sslQuorum: is not supported yet, so anyone"),
+        ("1", "quorum.auth.enableSasl=true", "quorum.auth.enableSasl: is not supported yet"),
+        ("1", "oraclePath=/o", "oraclePath: is not supported"),
         ("1", "electionAlg=1", "1 is not supported"),
     ] {
         let error = member(my_id, lines).error();
@@ -460,7 +460,11 @@ fn a_dynamic_configuration_file() {
     let zoo = zoo.file("zoo.cfg.dynamic.1a", "version=5");
     assert!(zoo.error().contains("version: does not belong"), "{}", zoo.error());
     let both = with("server.1=a:1:2\ndynamicConfigFile=DIR/nothing");
-    assert!(both.error().contains("zoo.cfg:3: server.1: stands beside dynamicConfigFile"), "{}", both.error());
+    assert!(
+        both.error().contains("zoo.cfg:3: server.1: cannot be combined with dynamicConfigFile"),
+        "{}",
+        both.error()
+    );
     let missing = with("dynamicConfigFile=DIR/nothing");
     assert!(missing.error().contains("nothing: cannot be read"), "{}", missing.error());
 }
@@ -536,7 +540,7 @@ fn a_server_that_its_configuration_does_not_name_starts_if_it_knows_itself() {
         Zoo::new(text).file("myid", "2")
     };
     let unnamed = zoo().file("zoo.cfg.dynamic.1a", file);
-    assert!(unnamed.error().contains("no server.N line is this server's: myid says 2"), "{}", unnamed.error());
+    assert!(unnamed.error().contains("myid is 2, but no server.N line"), "{}", unnamed.error());
     // It joins.
     let next = format!("{file}server.2=127.0.0.1:5:6;127.0.0.1:2182\nversion=1b");
     let config = unnamed.file("zoo.cfg.dynamic.next", &next).load().unwrap();
@@ -593,7 +597,7 @@ fn a_link_local_address_keeps_its_zone() {
 #[test]
 fn a_misspelt_key_that_is_needed_is_named() {
     let error = Zoo::new("datadir=DIR\nclientPort=1").error();
-    assert_eq!(error, "zoo.cfg:1: dataDir: is not set; did you mean dataDir where datadir is set?");
+    assert_eq!(error, "zoo.cfg:1: dataDir: is not set; did you mean dataDir instead of datadir?");
     let error = Zoo::new("dataDir=DIR\nclientprot=1").error();
     assert!(error.starts_with("zoo.cfg:2: clientPort: is not set") && error.contains("did you mean"), "{error}");
     let config = with("tickTme=5\nnoSuchKey=1").load().unwrap();

@@ -37,7 +37,7 @@ fn nothing_is_offered_unless_it_is_asked_for() {
     // A key store alone opens no port.
     let config = config(&[("ssl.keyStore.location", "/nowhere.jks")]).unwrap();
     assert!(config.security.tls.is_none());
-    assert!(config.notices.lines().iter().any(|line| line.contains("acts only with secureClientPort")));
+    assert!(config.notices.lines().iter().any(|line| line.contains("ignored without secureClientPort")));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn login_configurations_that_cannot_be_kept() {
     let (_folder, path) = jaas("Server {\n com.sun.security.auth.module.Krb5LoginModule required\n useKeyTab=true; };");
     let refused = config(&[(key, &path)]).unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Unprotected);
-    assert!(refused.to_string().contains("Krb5LoginModule; only DIGEST-MD5") && refused.advice.contains("GSSAPI"));
+    assert!(refused.to_string().contains("Krb5LoginModule; use DIGEST-MD5") && refused.advice.contains("GSSAPI"));
     let (_folder, path) = jaas("Server {\n M required\n a=; };");
     let place = Some(Place::Line { file: PathBuf::from(&path), line: 3 });
     assert_eq!(config(&[(key, &path)]).unwrap_err().place, place);
@@ -109,10 +109,7 @@ fn who_is_super_and_which_providers_are_strangers() {
     assert_eq!(security.x509_super_user.as_deref(), Some("CN=root"));
     assert!(security.x509_scheme && !security.sasl_scheme);
     let lines = config.notices.lines();
-    assert!(
-        lines.iter().any(|line| line.contains("com.example.Own") && line.contains("cannot be loaded")),
-        "{lines:?}"
-    );
+    assert!(lines.iter().any(|line| line.contains("com.example.Own") && line.contains("cannot load")), "{lines:?}");
     assert!(config.notices.is_unprotected());
 }
 
@@ -176,9 +173,9 @@ fn passwords_from_files_and_types_by_name() {
         with(&[("ssl.keyStore.type", "JKS"), ("ssl.keyStore.passwordPath", &path), ("ssl.keyStore.password", "no")]);
     assert!(tls.unwrap().security.tls.is_some_and(|tls| tls.port_unification && tls.listen.is_none()));
     let refused = |more: &[(&str, &str)]| with(more).unwrap_err().to_string();
-    assert!(refused(&[]).contains("does not tell its type"));
+    assert!(refused(&[]).contains("unknown store type"));
     assert!(refused(&[("ssl.keyStore.type", "JKS")]).contains("the password is wrong, or the file was changed"));
-    assert!(refused(&[("ssl.keyStore.type", "BCFKS")]).contains("ssl.keyStore.type: stores of the type \"BCFKS\""));
+    assert!(refused(&[("ssl.keyStore.type", "BCFKS")]).contains("ssl.keyStore.type: unsupported store type \"BCFKS\""));
     let nowhere = ("ssl.keyStore.passwordPath", "/nowhere/p");
     assert!(refused(&[("ssl.keyStore.type", "JKS"), nowhere]).contains("/nowhere/p cannot be read"));
 }
@@ -193,17 +190,17 @@ fn tls_that_cannot_be_kept() {
     for (more, words) in [
         (&[][..], "secureClientPort: TLS needs a private key, and ssl.keyStore.location is not set"),
         (&[keys], "clients are asked for a certificate, and ssl.trustStore.location is not set"),
-        (&[keys, trust, ("ssl.crl", "true")], "ssl.crl: revocation lists are not looked at"),
-        (&[keys, trust, ("ssl.ocsp", "true")], "ssl.ocsp: OCSP is not looked at"),
-        (&[keys, trust, ("ssl.clientHostnameVerification", "true")], "the names of clients' hosts are not compared"),
-        (&[keys, trust, ("ssl.context.supplier.class", "a.B")], "\"a.B\" is a class of Java"),
-        (&[keys, trust, ("ssl.authProvider", "own")], "\"own\" is a class of Java"),
+        (&[keys, trust, ("ssl.crl", "true")], "ssl.crl: revocation lists are not supported"),
+        (&[keys, trust, ("ssl.ocsp", "true")], "ssl.ocsp: OCSP is not supported"),
+        (&[keys, trust, ("ssl.clientHostnameVerification", "true")], "client host names is not supported"),
+        (&[keys, trust, ("ssl.context.supplier.class", "a.B")], "cannot load the Java class \"a.B\""),
+        (&[keys, trust, ("ssl.authProvider", "own")], "cannot load the Java class \"own\""),
         (
             &[keys, trust, ("ssl.clientAuth", "maybe")],
             "ssl.clientAuth: \"maybe\" is not known; write none, want or need",
         ),
-        (&[keys, trust, ("ssl.enabledProtocols", "TLSv1,TLSv1.1")], "none of \"TLSv1,TLSv1.1\" is spoken here"),
-        (&[keys, trust, ("ssl.ciphersuites", "NULL")], "none of \"NULL\" is known here; name some of TLS_AES_256_GCM"),
+        (&[keys, trust, ("ssl.enabledProtocols", "TLSv1,TLSv1.1")], "none of \"TLSv1,TLSv1.1\" is supported"),
+        (&[keys, trust, ("ssl.ciphersuites", "NULL")], "none of \"NULL\" is supported; choose from TLS_AES_256_GCM"),
     ] {
         let said = error(&[&[port], more].concat());
         assert!(said.contains(words), "{more:?}: {said}");
@@ -217,7 +214,7 @@ fn tls_that_cannot_be_kept() {
     assert!(config(&[port, keys, ("ssl.clientAuth", "NONE")]).is_ok());
     assert!(config(&[port, keys, trust, ("ssl.protocol", "TLSv1.2"), ("ssl.clientAuth", "want")]).is_ok());
     let partly = config(&[port, keys, trust, ("ssl.enabledProtocols", "TLSv1.1, TLSv1.3")]).unwrap();
-    assert!(partly.notices.lines().iter().any(|line| line.contains("TLSv1.1 is not spoken here")));
+    assert!(partly.notices.lines().iter().any(|line| line.contains("TLSv1.1 is not supported")));
     // TLS 1.3 alone and suites of 1.2 alone leave nothing.
     let apart = [("ssl.enabledProtocols", "TLSv1.3"), ("ssl.ciphersuites", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")];
     assert!(error(&[port, keys, trust, apart[0], apart[1]]).contains("none of the protocol versions"));

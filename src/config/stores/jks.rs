@@ -42,7 +42,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
     reader.take(MAGIC.len())?;
     let version = reader.number()?;
     if !(1..=2).contains(&version) {
-        return Err(StoreError::Malformed("a version that is not known"));
+        return Err(StoreError::Malformed("unknown version"));
     }
     let mut store = Store::default();
     for _ in 0..reader.number()? {
@@ -63,10 +63,10 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
                 store.add_key(key, chain);
             }
             2 => store.trusted.push(reader.certificate(version)?),
-            _ => return Err(StoreError::Malformed("an entry of an unknown kind")),
+            _ => return Err(StoreError::Malformed("unknown entry type")),
         }
     }
-    if reader.0.is_empty() { Ok(store) } else { Err(StoreError::Malformed("something behind the last entry")) }
+    if reader.0.is_empty() { Ok(store) } else { Err(StoreError::Malformed("trailing data after the last entry")) }
 }
 
 /// A key as PKCS#8.
@@ -81,7 +81,7 @@ fn unprotect(protected: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
         .split_first_chunk::<HASH_LEN>()
         .and_then(|(salt, rest)| rest.split_last_chunk::<HASH_LEN>().map(|(key, hash)| (salt, key, hash)));
     let Some((salt, hidden, hash)) = split else {
-        return Err(StoreError::Malformed("a key that is too short"));
+        return Err(StoreError::Malformed("truncated key"));
     };
     let mut pad = *salt;
     let mut key = Vec::with_capacity(hidden.len());
@@ -101,13 +101,13 @@ struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(StoreError::Malformed("it ends too early"))?;
+        let (taken, rest) = self.0.split_at_checked(len).ok_or(StoreError::Malformed("unexpected end of file"))?;
         self.0 = rest;
         Ok(taken)
     }
 
     fn number(&mut self) -> Result<u32, StoreError> {
-        let (digits, rest) = self.0.split_first_chunk::<4>().ok_or(StoreError::Malformed("it ends too early"))?;
+        let (digits, rest) = self.0.split_first_chunk::<4>().ok_or(StoreError::Malformed("unexpected end of file"))?;
         self.0 = rest;
         Ok(u32::from_be_bytes(*digits))
     }
@@ -118,14 +118,14 @@ impl<'a> Reader<'a> {
     }
 
     fn text(&mut self) -> Result<&'a [u8], StoreError> {
-        let (digits, rest) = self.0.split_first_chunk::<2>().ok_or(StoreError::Malformed("it ends too early"))?;
+        let (digits, rest) = self.0.split_first_chunk::<2>().ok_or(StoreError::Malformed("unexpected end of file"))?;
         self.0 = rest;
         self.take(usize::from(u16::from_be_bytes(*digits)))
     }
 
     fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, StoreError> {
         if version == 2 && self.text()? != b"X.509" {
-            return Err(StoreError::Malformed("a certificate of an unknown type"));
+            return Err(StoreError::Malformed("unknown certificate type"));
         }
         Ok(CertificateDer::from(self.bytes()?.to_vec()))
     }

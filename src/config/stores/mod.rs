@@ -36,13 +36,13 @@ impl StoreType {
                 "JKS" => Ok(Self::Jks),
                 "PEM" => Ok(Self::Pem),
                 "PKCS12" => Ok(Self::Pkcs12),
-                _ => Err(format!("stores of the type \"{name}\" are not read: JKS, PEM and PKCS12 are")),
+                _ => Err(format!("unsupported store type \"{name}\", expected JKS, PEM or PKCS12")),
             },
             None => match path.rsplit_once('.').map(|(_, end)| end) {
                 Some("jks") => Ok(Self::Jks),
                 Some("pem") => Ok(Self::Pem),
                 Some("p12") => Ok(Self::Pkcs12),
-                _ => Err(format!("the name \"{path}\" does not tell its type by .jks, .pem or .p12")),
+                _ => Err(format!("unknown store type: \"{path}\" does not end in .jks, .pem or .p12")),
             },
         }
     }

@@ -44,7 +44,7 @@ pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Re
 fn rounds(parameters: &mut Der<'_>) -> Result<u32, StoreError> {
     match parameters.small()? {
         rounds @ 1..=ROUNDS_MAX => Ok(rounds),
-        _ => Err(StoreError::Malformed("a number of rounds that is out of bounds")),
+        _ => Err(StoreError::Malformed("iteration count out of range")),
     }
 }
 
@@ -110,7 +110,7 @@ impl Cipher {
     /// A wrong password shows in the padding, nearly always: what comes out is not trusted to be right.
     fn decrypt(self, key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
         fn cbc<C: KeyIvInit + BlockDecryptMut>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
-            let cipher = C::new_from_slices(key, iv).map_err(|_| StoreError::Malformed("an IV of another length"))?;
+            let cipher = C::new_from_slices(key, iv).map_err(|_| StoreError::Malformed("wrong IV length"))?;
             cipher.decrypt_padded_vec_mut::<Pkcs7>(data).map_err(|_| StoreError::Password)
         }
         match self {
@@ -122,7 +122,7 @@ impl Cipher {
                 use aes::cipher::InnerIvInit;
                 let cipher = rc2::Rc2::new_with_eff_key_len(key, bits);
                 let cipher = cbc::Decryptor::inner_iv_slice_init(cipher, iv)
-                    .map_err(|_| StoreError::Malformed("an IV of another length"))?;
+                    .map_err(|_| StoreError::Malformed("wrong IV length"))?;
                 cipher.decrypt_padded_vec_mut::<Pkcs7>(data).map_err(|_| StoreError::Password)
             }
         }

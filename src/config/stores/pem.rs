@@ -45,19 +45,19 @@ fn sections(text: &str) -> impl Iterator<Item = Result<(&str, Vec<u8>), StoreErr
         let end = format!("-----END {label}-----");
         let Some((body, after)) = after.split_once(end.as_str()) else {
             rest = "";
-            return Some(Err(StoreError::Malformed("a section without its end")));
+            return Some(Err(StoreError::Malformed("missing END line")));
         };
         rest = after;
         // A key that is encrypted in the manner before PKCS#8 has header lines, with a colon.
         if body.contains(':') {
             return Some(Err(StoreError::Cipher(
-                "openssl's own format (make it PKCS#8: openssl pkcs8 -topk8)".to_owned(),
+                "OpenSSL's legacy format (convert it to PKCS#8: openssl pkcs8 -topk8)".to_owned(),
             )));
         }
         let digits: String = body.split_whitespace().collect();
         Some(match STANDARD.decode(digits) {
             Ok(bytes) => Ok((label, bytes)),
-            Err(_) => Err(StoreError::Malformed("a section that is not base64")),
+            Err(_) => Err(StoreError::Malformed("invalid base64")),
         })
     })
 }

@@ -38,7 +38,7 @@ struct CertificateBag {
 pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<Store, StoreError> {
     let mut file = Der(bytes).sequence()?;
     if file.small()? != 3 {
-        return Err(StoreError::Malformed("a version that is not known"));
+        return Err(StoreError::Malformed("unknown version"));
     }
     let safe = data_of(file.sequence()?)?;
     // Java reads a file without it, too, which nothing but its mode protects from being changed.

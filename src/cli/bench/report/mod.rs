@@ -45,10 +45,13 @@ pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
 /// Whether it is a run, and one that this page can show.
 fn checked(run: Value) -> Result<Value, String> {
     if run["format"] != FORMAT {
-        return Err(format!("not a run that --json wrote (its format is {}, not \"{FORMAT}\")", run["format"]));
+        return Err(format!(
+            "not a result file written by --json (format is {}, expected \"{FORMAT}\")",
+            run["format"]
+        ));
     }
     match FIELDS.iter().find(|field| run[**field].is_null()) {
-        Some(field) => Err(format!("a run without {field}")),
+        Some(field) => Err(format!("missing field {field}")),
         None => Ok(run),
     }
 }
@@ -67,7 +70,7 @@ fn page(title: &str, runs: Vec<Value>) -> String {
             "STYLE" => page.push_str(STYLE),
             "SCRIPT" => page.push_str(SCRIPT),
             "DATA" => page.push_str(&data),
-            other => panic!("the page has a place called {other}"),
+            other => panic!("unknown placeholder in the page: {other}"),
         }
         rest = after;
     }
@@ -114,10 +117,10 @@ mod tests {
     #[test]
     fn only_runs_are_taken() {
         assert!(checked(a_run("a")).is_ok());
-        assert!(checked(json!({})).unwrap_err().contains("not a run"));
-        assert!(checked(json!([1])).unwrap_err().contains("not a run"));
+        assert!(checked(json!({})).unwrap_err().contains("not a result file"));
+        assert!(checked(json!([1])).unwrap_err().contains("not a result file"));
         let mut run = a_run("a");
         run["percentiles"] = Value::Null;
-        assert_eq!(checked(run).unwrap_err(), "a run without percentiles");
+        assert_eq!(checked(run).unwrap_err(), "missing field percentiles");
     }
 }

@@ -30,7 +30,7 @@
     node.append(...children);
     return node;
   };
-  // The namespace by example, so that no address at all stands in this page.
+  // Take the SVG namespace from a parsed element, so that the page contains no URL.
   const example = document.createElement("template");
   example.innerHTML = "<svg></svg>";
   const NAMESPACE = example.content.firstChild.namespaceURI;
@@ -50,9 +50,9 @@
 
   function runsTable() {
     const table = document.getElementById("runs-table");
-    table.append(row("th", "run", "workload", "conn. × outst.", "rate", "per second", "of the first", "p50", "p90", "p99", "p99.9",
+    table.append(row("th", "run", "workload", "conn. × outst.", "rate", "per second", "vs. first", "p50", "p90", "p99", "p99.9",
       "p99.99", "max", "errors"));
-    // A best is told only among runs of the same work at the same rate.
+    // Highlight the best value only if all runs have the same workload and the same rate.
     const alike = runs.length > 1 && new Set(runs.map((run) => `${run.workload} ${run.options.rate}`)).size === 1;
     const best = (value, least) => {
       const values = runs.map(value);
@@ -66,7 +66,7 @@
       const bad = faults(run);
       const words = Object.entries(run.errors).map(([name, n]) => `${name}: ${grouped(n)}`);
       if (run.wrong) words.push(`wrong answers: ${grouped(run.wrong)}`);
-      if (run.unsent) words.push(`never made: ${grouped(run.unsent)}`);
+      if (run.unsent) words.push(`never sent: ${grouped(run.unsent)}`);
       table.append(row("td",
         el("td", { class: "name", title: `${run.name} · ${run.servers.join(", ")}` }, swatch(i), run.name),
         run.workload, load(run), run.options.rate ? short(run.options.rate) + "/s" : "closed loop",
@@ -74,7 +74,7 @@
         i === 0 ? "–" : (run.per_second / runs[0].per_second).toFixed(2) + " ×",
         ...["p50", "p90", "p99", "p999", "p9999", "max"].map((key) => figure(key, time(run.latency_us[key]))),
         el("td", { class: bad || run.unsent ? "bad" : "", title: words.join("\n") },
-          bad ? grouped(bad) : run.unsent ? "rate not kept" : "0")));
+          bad ? grouped(bad) : run.unsent ? "rate not reached" : "0")));
     });
   }
 
@@ -118,7 +118,7 @@
       workload: (run) => run.workload, servers: (run) => run.servers.join(", "),
       started: (run) => new Date(run.started * 1000).toISOString().replace("T", " ").slice(0, 19) + " UTC",
       seconds: (run) => run.seconds.toFixed(2), operations: (run) => grouped(run.operations),
-      "this tool's share of a core": (run) => (run.generator_cores || 0).toFixed(2),
+      "load generator CPU (cores)": (run) => (run.generator_cores || 0).toFixed(2),
     };
     table.append(row("th", "", ...runs.map((run, i) => el("th", {}, swatch(i), run.name))));
     for (const [name, value] of Object.entries(about)) table.append(row("td", name, ...runs.map((run) => text(value(run)))));
@@ -133,7 +133,7 @@
   // ---- plots
   const WIDTH = 1100, HEIGHT = 340, LEFT = 70, RIGHT = 16, TOP = 10, BOTTOM = 44;
 
-  // Round numbers that part [0, most] into about `parts`.
+  // Round numbers that divide [0, most] into about `parts` intervals.
   function roundTicks(most, parts) {
     const raw = most / parts, size = 10 ** Math.floor(Math.log10(raw));
     const step = [1, 2, 5, 10].map((n) => n * size).find((n) => n >= raw);
@@ -158,7 +158,7 @@
     return (value) => (Math.log10(Math.max(value, least)) - from) / (to - from || 1);
   }
 
-  // One plot: `series` are { run, points: [[x, y], ...] }; axes tell where values are, between 0 and 1, and their ticks.
+  // One plot: `series` are { run, points: [[x, y], ...] }; an axis maps values to 0..1 and lists its ticks.
   function plot(id, title, series, x, y, describe) {
     const figure = document.getElementById(id);
     const wide = WIDTH - LEFT - RIGHT, high = HEIGHT - TOP - BOTTOM;
@@ -223,7 +223,7 @@
   }
 
   function percentiles() {
-    // The axis of HdrHistogram's plotter: every nine more is as wide as the one before.
+    // The axis of HdrHistogram's plotter: each additional nine takes the same width.
     const series = visible().map(({ run, of }) => ({
       run,
       points: of.percentiles.filter(([percentile]) => percentile < 100).map(([percentile, value]) => [1 / (1 - percentile / 100), value]),
@@ -233,7 +233,7 @@
     for (let nines = 10; nines <= most * 1.001; nines *= 10) ticks.push(nines);
     const name = (nines) => +(100 * (1 - 1 / nines)).toFixed(Math.max(0, Math.ceil(Math.log10(nines)) - 1)) + "%";
     plot("percentiles", "Latency by percentile", series,
-      { at: logarithmic(1, most), ticks, format: name, title: "percentile (logarithmic in what remains)" },
+      { at: logarithmic(1, most), ticks, format: name, title: "percentile (logarithmic tail)" },
       timeAxis(series.flatMap(({ points }) => points.map(([, value]) => value)), settings.scale),
       (nines) => +(100 * (1 - 1 / nines)).toPrecision(8) + "%");
   }
