@@ -1,7 +1,7 @@
-//! TLS of this program's own clients (`shell`, `bench`), set up by the properties that zkCli takes.
+//! TLS for the built-in clients (`shell`, `bench`), configured with zkCli's properties.
 //!
-//! Sources: `ZKClientConfig`, `ClientX509Util`, `X509Util`. Later sources count more: the flags for Java with which zkCli is started
-//! (`CLIENT_JVMFLAGS`, `JVMFLAGS`), the file that `-client-configuration` names, the command line.
+//! Sources: `ZKClientConfig`, `ClientX509Util`, `X509Util`. In increasing order of precedence, settings come from
+//! zkCli's JVM flags (`CLIENT_JVMFLAGS`, `JVMFLAGS`), the `-client-configuration` file and the command line.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,8 @@ use super::stores::{self, Purpose, StoreType};
 use super::{ConfigError, ErrorKind, Place, properties};
 use crate::tls::{Connector, HostNames, Keys, TlsError};
 
-/// A key of our own: a PEM file with the private key, if the file of `ssl.keyStore.location` has the certificate only.
+/// A key that Apache does not have: a PEM file with the private key, if `ssl.keyStore.location` has only the
+/// certificate.
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
 /// Certificates that the system trusts, on Debian, Red Hat, SUSE and Alpine. Java has its own such store.
@@ -26,7 +27,7 @@ const SYSTEM_TRUST: [&str; 4] = [
 /// Where a client's settings come from.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientSource<'a> {
-    /// Flags for Java.
+    /// JVM flags.
     pub java_flags: &'a str,
     /// A file in Properties syntax.
     pub file: Option<&'a Path>,
@@ -34,7 +35,7 @@ pub struct ClientSource<'a> {
     pub settings: &'a [(String, String)],
 }
 
-/// What the client needs for TLS; `None` without `client.secure=true`.
+/// Builds the client's TLS connector. Returns `None` without `client.secure=true`.
 ///
 /// # Errors
 /// If a file cannot be read or used.
@@ -110,7 +111,7 @@ fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
 
 type Certificates = Vec<rustls::pki_types::CertificateDer<'static>>;
 
-/// The certificates of the trust store, or else those that the system trusts; and the setting to name if they cannot be used.
+/// Returns the certificates of the trust store, or else of the system, and the setting to cite if they are unusable.
 fn trusted(settings: &mut Settings, by: &Setting) -> Result<(Certificates, Setting), ConfigError> {
     let store = StoreSettings::trust(settings);
     if let Some(location) = store.location.clone() {

@@ -1,32 +1,37 @@
-//! Which thread runs on which core.
+//! Assignment of threads to cores.
 //!
-//! With more than four cores replica and log have one each; with three or four they share one, because a core of their own would
-//! take too much from the shards. Every other core is a shard. The first cores go to replica and log: they are the ones that a small
-//! machine has, so the layout of a large one is the small one's, grown. Where the disk interrupts one core only, that one comes first:
-//! the log waits for the disk there, and what wakes it does not have to wake another core (`rt/interrupts.rs`; 50 us of a lone write on
-//! this project's machine).
+//! With more than four cores, the replica and the log get one each. With three or four they share one, because separate
+//! cores would take too much from the shards. Each remaining core runs a shard. Replica and log get the first cores, so
+//! the layout of a large machine extends that of a small one.
 //!
-//! With two cores the log has one and everything else the other, shard and replica as one thread, which tell each other by a call what
-//! otherwise takes a wake-up. Where there is but one core, it is everybody's. Measured on this project's machine (2 cores, virtual, the clients
-//! on the same two) against replica and log side by side and the shard apart: a lone write takes 0.8 of the time, durable writes are 1.1 to
-//! 1.3 x as many from 4 clients of one outstanding to 32 of 32, reads as many.
+//! If all disk interrupts go to one core, that core comes first. The log waits for the disk there, which avoids a
+//! cross-core wake-up (`rt/interrupts.rs`; 50 us per unbatched write on the development machine).
 //!
-//! A second shard on the log's core (`zoo.shards=2`) was the layout once. Against one shard: pipelined reads 0.6 x, reads of 256 connections
-//! with one outstanding half. Two shards have half as much to do in each turn and so sleep twice as often, and a sleep of glommio's is dear.
+//! With one core, all threads share it. With two, the log gets one. Shard and replica run as one thread on the other,
+//! so function calls replace wake-ups. The alternative is replica and log on one core and the shard on the other.
+//! Compared with that, on 2 virtual cores shared with the clients:
+//!
+//! - A single write takes 0.8 x the time.
+//! - Durable write throughput is 1.1 to 1.3 x, from 4 clients with 1 outstanding request to 32 clients with 32.
+//! - Read throughput is the same.
+//!
+//! A second shard on the log's core (`zoo.shards=2`) is slower: 0.6 x for pipelined reads, and 0.5 x for 256
+//! connections with one outstanding read. Each shard has half the work per turn and sleeps twice as often, and sleeping
+//! is expensive in glommio.
 
 use super::error::{ConfigError, ErrorKind};
 
-/// Most shards of a server. Queues between cores are one a pair, so their number grows with it.
+/// Maximum number of shards. Each pair of cores has its own queue, so the number of queues grows with the shards.
 pub const SHARDS_MAX: usize = 256;
 
-/// With this many cores or fewer, none is the replica's alone, and nothing spins.
+/// With this many cores or fewer, the replica has no dedicated core and no thread spins by default.
 const SHARED_CORES_MAX: usize = 4;
 
-/// Microseconds that a replica or log with a core of its own looks for work before it sleeps, if nothing else is said. A
-/// wake-up across cores costs 5 to 40 us, and to wait as long as the sleep would cost is never worse than twice the best.
+/// Default time, in microseconds, that a replica or log on a dedicated core polls for work before it sleeps. A
+/// cross-core wake-up costs 5 to 40 us. Spinning for as long as a sleep would cost is at worst twice the optimum.
 pub const SPIN_US_DEFAULT: u32 = 50;
 
-/// Longest spin that may be set, in microseconds: beyond it a core is busy while the server is idle.
+/// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
 pub const SPIN_US_MAX: u32 = 10_000;
 
 /// Where the threads run. Numbers are the kernel's, as in `taskset`.
@@ -38,11 +43,11 @@ pub struct Cores {
     pub replica: usize,
     /// The log.
     pub log: usize,
-    /// How long replica and log look for work before they sleep, in microseconds; 0 is not at all.
+    /// How long replica and log poll for work before they sleep, in microseconds. 0 disables spinning.
     pub spin_us: u32,
 }
 
-/// What the `zoo.*` keys say, `None` where they are silent.
+/// The values of the `zoo.*` keys; `None` if not set.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CoreSettings {
     pub(super) shards: Option<usize>,
@@ -53,18 +58,18 @@ pub(super) struct CoreSettings {
 }
 
 impl Cores {
-    /// Lays the threads out over `available`, the cores that this process may run on, in ascending order; `disk` is the core to
-    /// which the interrupts of the log's disk come, if there is one such core.
+    /// Assigns threads to the `available` cores, which must be in ascending order. `disk` is the core that handles the
+    /// interrupts of the log's disk, if there is exactly one.
     ///
     /// # Panics
-    /// If `available` is empty: a process runs on something.
+    /// If `available` is empty.
     pub(super) fn lay_out(
         available: &[usize],
         disk: Option<usize>,
         settings: &CoreSettings,
     ) -> Result<Self, ConfigError> {
         assert!(!available.is_empty(), "no core to run on");
-        // The log's first, and then the others as they are.
+        // The disk's core comes first. The others keep their order.
         let disk = disk.filter(|core| available.contains(core));
         let preferred: Vec<_> =
             disk.into_iter().chain(available.iter().copied().filter(|&core| Some(core) != disk)).collect();
@@ -84,12 +89,12 @@ impl Cores {
             || settings.shard_cores.is_some()
             || settings.shards.is_some_and(|shards| shards > 1);
         if let ([first, second], false) = (&preferred[..], is_said) {
-            // One is the log's, the other everything else's.
+            // The log gets one core, and all other threads share the other.
             let log = settings.log.map_or(Ok(*first), |core| check("zoo.log.core", core))?;
             let other = if log == *first { *second } else { *first };
             return Ok(Self { shards: vec![other], replica: other, log, spin_us: settings.spin_us.unwrap_or(0) });
         }
-        // Where each has a core of its own it is the log that waits for the disk, not the replica.
+        // With dedicated cores, the log gets the disk's core, because the log is the thread that waits for the disk.
         let (replicas, logs) = match disk {
             _ if shared => (preferred[0], preferred[0]),
             Some(_) => (preferred[1], preferred[0]),
@@ -105,7 +110,7 @@ impl Cores {
             None => logs,
         };
         let free: Vec<_> = preferred.iter().copied().filter(|&core| core != replica && core != log).collect();
-        // The only core is everybody's; so are two if there are to be more shards than one.
+        // Shards use all cores if none is free, or if there are two cores and several shards.
         let is_crowded = free.is_empty() || available.len() == 2 && settings.shards.is_some_and(|shards| shards > 1);
         let mut count = free.len().max(1);
         let mut pool = if is_crowded { preferred } else { free };
@@ -118,14 +123,14 @@ impl Cores {
         }
         let count = settings.shards.unwrap_or(count).min(SHARDS_MAX);
         let shards: Vec<_> = pool.iter().copied().cycle().take(count).collect();
-        // Who looks for work keeps a core from those who have some.
+        // Spinning on a shared core would take time from threads that have work.
         let have_their_own = replica != log && !shards.contains(&replica) && !shards.contains(&log);
         let spin_us = settings.spin_us.unwrap_or(if have_their_own && !shared { SPIN_US_DEFAULT } else { 0 });
         Ok(Self { shards, replica, log, spin_us })
     }
 }
 
-/// A list of cores as the kernel writes it: `0-3,8`. `None` if it is not one.
+/// Parses a core list in the kernel's format, such as `0-3,8`. Returns `None` if it is malformed.
 pub fn parse_list(text: &str) -> Option<Vec<usize>> {
     const CORE_MAX: usize = 4095;
     let mut cores = Vec::new();

@@ -1,6 +1,7 @@
-//! The data folders: where ours lie, which server's they are (`myid`), and whether it is safe to start on them.
+//! The data folders: their location, the server id (`myid`), and safety checks at startup.
 //!
-//! Our files have a format of their own, so they lie in `zoo-1` beside Apache's `version-2`. `storage::apache::origin` decides which counts.
+//! This server has its own file format, so it uses `zoo-1` next to Apache's `version-2`. `storage::apache::origin`
+//! decides which of the two is current.
 
 use std::fs;
 use std::io;
@@ -16,10 +17,10 @@ pub const FOLDER: &str = "zoo-1";
 /// The folder of Apache's files, in the same places.
 pub const APACHE_FOLDER: &str = "version-2";
 
-/// The file with which an operator says that an empty server is a new one.
+/// Marker file with which the operator declares an empty server to be new.
 const INITIALIZE: &str = "initialize";
 
-/// The file beside the snapshots that says that there is a log, wherever it lies.
+/// Marker file next to the snapshots. It records that a log exists, possibly in another folder.
 const LOG_EXPECTED: &str = "has-log";
 
 /// The folder of our files in `dir`.
@@ -27,12 +28,13 @@ pub fn folder(dir: &Path) -> PathBuf {
     dir.join(FOLDER)
 }
 
-/// The server's number from `myid`, whose first line it is; `None` if there is no such file (one server needs none).
+/// Reads the server id from the first line of `myid`. Returns `None` without that file, which a standalone server does
+/// not need.
 pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
     let path = data_dir.join("myid");
     let text = match fs::read(&path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-        // That `dataDir` is no folder is said when it is made.
+        // If `dataDir` is not a folder, `prepare` reports it.
         Err(error)
             if matches!(
                 error.kind(),
@@ -61,9 +63,9 @@ pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
     })
 }
 
-/// Makes our folders where they are missing and returns them: snapshots', log's.
+/// Creates the snapshot folder and the log folder if necessary, and returns them in that order.
 ///
-/// Refuses, without `autocreate`, where `dataDir` or `dataLogDir` is missing.
+/// Without `autocreate`, fails if `dataDir` or `dataLogDir` is missing.
 pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result<(PathBuf, PathBuf), ConfigError> {
     let (data, log) = (folder(data_dir), folder(data_log_dir));
     for dir in [data_dir, data_log_dir] {
@@ -89,8 +91,9 @@ pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result
     Ok((data, log))
 }
 
-/// Takes the file `initialize` in `dataDir` away; whether there was one. With it an operator says that what is missing is not lost:
-/// for [`check_log`] and [`check_voter`], at this start only (so does Apache's `FileTxnSnapLog`, at every start).
+/// Removes the file `initialize` from `dataDir` and returns whether it existed. With this file the operator tells
+/// [`check_log`] and [`check_voter`] to accept missing data, for this start only. Apache's `FileTxnSnapLog` also
+/// removes it at every start.
 pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
     let marker = data_dir.join(INITIALIZE);
     match fs::remove_file(&marker) {
@@ -104,11 +107,12 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
     }
 }
 
-/// Whether a member that has no data may vote: the operator says so ([`take_initialize`]), or by leaving `db.autocreate` at true.
-/// Where neither is so, a voter without data is one that lost them, and its vote could elect a leader that has lost what others
-/// were promised (ZOOKEEPER-2325): that is refused. To be called behind [`prepare`].
+/// Checks that a member without data may vote. This requires the operator's marker ([`take_initialize`]) or
+/// `db.autocreate=true`, the default. Otherwise the member is assumed to have lost its data. Its vote could then elect
+/// a leader that lacks acknowledged writes (ZOOKEEPER-2325). Call this after [`prepare`].
 ///
-/// Apache's server would wait for a leader elected by the others, and take its data from it; here the operator says so.
+/// Apache's server would wait for the others to elect a leader and then sync from it. This server leaves the decision
+/// to the operator.
 pub fn check_voter(
     data_dir: &Path,
     data_log_dir: &Path,
@@ -131,22 +135,24 @@ pub fn check_voter(
     .at(Some(Place::File(folder(data_dir)))))
 }
 
-/// Whether the log is there, if there ever was one. A `dataLogDir` that is not mounted is an empty folder: a server that started
-/// on it would come back with the state of its newest snapshot, or with none, and as a voter elect others that have as little.
+/// Checks that the log still exists, if there ever was one. An unmounted `dataLogDir` looks like an empty folder. A
+/// server that started on it would fall back to its newest snapshot or an empty tree, and could vote for an equally
+/// outdated peer.
 ///
-/// A log that is used is never without a segment: purging leaves the one in use, and whatever replaces or cuts the log makes the
-/// new segment before the old ones go. So snapshots alone were put there by hand, or the log is lost, and the operator says
-/// which ([`take_initialize`]). To be called behind [`prepare`].
+/// A log in use always has a segment. Purging keeps the active one, and replacing or truncating the log creates the new
+/// segment before removing the old ones. Snapshots without a log therefore mean that they were copied by hand or that
+/// the log is lost. The operator must confirm this ([`take_initialize`]). Call this after [`prepare`].
 ///
-/// Returns whether the log is gone and the operator says so. Then that is all that the file `initialize` says at this start: a member of an
-/// ensemble may have lost writes with its log, and is not new.
+/// Returns true if the log is missing and the operator has confirmed it. In that case `initialize` does not also mark a
+/// member as new, because the member may have lost writes with its log.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
-    // Segments beside the snapshots that should be elsewhere are refused with better advice when the disk is opened.
+    // Misplaced segments next to the snapshots are rejected with better advice when the disk is opened.
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
-    // While a leader's snapshot replaces a log without records, there is no segment for a moment. A folder that is not mounted is empty.
+    // There is briefly no segment while a leader's snapshot replaces an empty log. An unmounted folder would have no
+    // files at all.
     let is_replaced = names(data_dir).iter().any(|name| installed_zxid(name).is_some());
     if is_replaced && !names(data_log_dir).is_empty() {
         return Ok(false);
@@ -170,8 +176,8 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     .at(Some(Place::File(folder(data_log_dir)))))
 }
 
-/// Leaves beside the snapshots that there is a log, for [`check_log`]: to be called when the server has its log, as the name may not
-/// promise one that was never made. That it cannot be left is no reason not to serve.
+/// Creates the marker for [`check_log`] next to the snapshots. Call this after the log is created, so that the marker
+/// never refers to a log that did not exist. A failure is only logged.
 pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
     let expected = folder(data_dir).join(LOG_EXPECTED);
     if has_segment(data_log_dir)

@@ -1,23 +1,23 @@
-//! Where the ensemble's configurations are kept when they change while the server runs: beside zoo.cfg, as Apache's server does,
-//! so that either of the two can start from what the other one left.
+//! Persistence of ensemble configurations that change at runtime. The files are next to zoo.cfg, as with Apache's
+//! server, so either server can start from the other's files.
 //!
-//! | file | holds |
+//! | file | contents |
 //! |---|---|
-//! | `zoo.cfg` | everything that does not change, and `dynamicConfigFile=` with the path of the next |
-//! | `zoo.cfg.dynamic.<version>` | the configuration that holds: `server.N`, `group.N`, `weight.N`; the version, in hexadecimal, is in its name |
-//! | `zoo.cfg.dynamic.next` | a newer one that is proposed, with its version; gone when it holds |
-//! | `zoo.cfg.bak` | zoo.cfg as it was at the last start with the members in it |
+//! | `zoo.cfg` | the static settings, and `dynamicConfigFile=` with the path of the file below |
+//! | `zoo.cfg.dynamic.<version>` | the committed configuration: `server.N`, `group.N`, `weight.N`; the version is hexadecimal |
+//! | `zoo.cfg.dynamic.next` | a newer proposed configuration with its version; removed when it is committed |
+//! | `zoo.cfg.bak` | zoo.cfg from the last start at which it listed the members |
 //!
-//! zoo.cfg is changed when the first configuration holds that came at runtime: the lines of members go, and those of the client
-//! port if the configuration names it. Otherwise than Apache's server, this one keeps all other lines as they are, comments
-//! included. Each file is written beside its place, synced, and moved there. Sources: `QuorumPeerConfig.writeDynamicConfig`,
-//! `editStaticConfig`, `backupOldConfig`.
+//! zoo.cfg is rewritten when the first runtime configuration is committed. The member lines are removed, and so is the
+//! client port if the configuration includes it. Unlike Apache's server, this one keeps all other lines, including
+//! comments. Each file is written under a temporary name, synced and renamed. Sources:
+//! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig`, `backupOldConfig`.
 //!
 //! # Where zoo.cfg cannot be changed
 //!
-//! In containers zoo.cfg often lies in a read-only folder. Then both dynamic files lie in `dataDir`, under the same names. If zoo.cfg is
-//! a symbolic link, `dataDir` has a copy, because the target may be replaced at any time (a ConfigMap). At the start the newer
-//! configuration counts.
+//! In containers, zoo.cfg is often in a read-only folder. Both dynamic files then go to `dataDir`, under the same
+//! names. If zoo.cfg is a symbolic link, `dataDir` gets a copy, because the target may be replaced at any time (a
+//! ConfigMap). At startup the newer configuration wins.
 //!
 //! A volume can be copied to other machines, where the servers must not connect to the original ensemble. So files in `dataDir` record the
 //! members that zoo.cfg had when they were written ([`IN_ZOO_CFG`]), and are ignored if zoo.cfg has other addresses now.
@@ -75,12 +75,13 @@ fn beside(static_file: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// The path that zoo.cfg would have in `dataDir`: dynamic files that cannot lie beside zoo.cfg lie beside this one.
+/// The path that zoo.cfg would have in `dataDir`. Dynamic files go next to it if they cannot be written next to
+/// zoo.cfg.
 pub(super) fn in_data_dir(data_dir: &Path, static_file: Option<&Path>) -> PathBuf {
     data_dir.join(static_file.and_then(Path::file_name).unwrap_or_else(|| NAME_DEFAULT.as_ref()))
 }
 
-/// Where a configuration is that is proposed.
+/// The path of the proposed configuration.
 pub(super) fn next_file(static_file: &Path) -> PathBuf {
     beside(static_file, ".dynamic.next")
 }
@@ -97,8 +98,8 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     entries.filter_map(|entry| version(entry.path())).collect()
 }
 
-/// Whether this file came with a volume that was copied from another machine: zoo.cfg has other addresses than this file, and than zoo.cfg
-/// had when the file was written.
+/// Whether this file came with a volume copied from another machine. If so, the addresses in zoo.cfg differ both from
+/// this file's and from those that zoo.cfg had when the file was written.
 pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
     let Ok(text) = fs::read_to_string(file) else { return false };
     let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
@@ -192,7 +193,8 @@ impl DynamicFiles {
         Ok(())
     }
 
-    /// Saves next to zoo.cfg, or else in `dataDir`; then returns why zoo.cfg failed. The argument of `save` says whether it may change zoo.cfg.
+    /// Saves next to zoo.cfg. If that fails, saves in `dataDir` and returns the reason. The flag tells `save` whether
+    /// it may change zoo.cfg.
     fn save_somewhere(&self, save: impl Fn(&Path, bool) -> Result<(), String>) -> Result<Option<String>, String> {
         let reason = match self.static_file.as_deref().map(|zoo_cfg| save(zoo_cfg, true)) {
             Some(Ok(())) => return Ok(None),
@@ -207,7 +209,8 @@ impl DynamicFiles {
 impl ConfigStore for DynamicFiles {
     fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String> {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
-        // What is proposed comes first: if this ends between the two, both are known at the next start.
+        // Save the proposal first, so that the next start knows both configurations after a crash between the two
+        // writes.
         let version = last_seen.map(|last_seen| last_seen.version);
         if let Some(last_seen) = last_seen
             && version != saved.last_seen
@@ -240,7 +243,7 @@ fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>) -> Result<
     write(static_file, &edited)
 }
 
-/// Which lines about clients go from zoo.cfg, because the configuration says it.
+/// The client port lines to remove from zoo.cfg, because the dynamic configuration replaces them.
 #[derive(Clone, Copy)]
 struct Erase {
     client: bool,
@@ -274,7 +277,7 @@ fn edit_static(bytes: &[u8], dynamic: &Path, erase: Erase) -> Result<Vec<u8>, pr
     Ok(edited)
 }
 
-/// The lines of a file with their ends.
+/// Splits a file into lines, keeping the line endings.
 fn natural_lines(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut lines = Vec::new();
     while let Some(end) = bytes.iter().position(|&byte| byte == b'\n' || byte == b'\r') {
@@ -288,7 +291,8 @@ fn natural_lines(mut bytes: &[u8]) -> Vec<&[u8]> {
     lines
 }
 
-/// A configuration as Apache writes it into a file: sorted as texts, the version only where it is not in the name.
+/// Formats a configuration as Apache does: lines in lexical order, and a version line only if the file name has no
+/// version.
 fn lines_of(membership: &Membership, with_version: bool) -> String {
     let text = membership.to_text();
     let mut lines: Vec<String> =
@@ -297,7 +301,7 @@ fn lines_of(membership: &Membership, with_version: bool) -> String {
     lines.join("\n")
 }
 
-/// As the value of a Properties file.
+/// Escapes a value for a Properties file.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut units = [0; 2];
@@ -311,7 +315,7 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// Replaces a file as a whole, durably. A link stays one, and permissions stay what they are.
+/// Replaces a file atomically and durably. Preserves symbolic links and permissions.
 fn write(file: &Path, bytes: &[u8]) -> Result<(), String> {
     let problem = |what: &str, error: io::Error| format!("{}: cannot be {what}: {error}", file.display());
     let real = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
@@ -340,14 +344,14 @@ fn sync_folder_of(file: &Path) -> io::Result<()> {
     operation(|| File::open(folder_of(file)).and_then(|folder| folder.sync_all()))
 }
 
-/// Every change of a file goes through here, so that a test can end it between any two.
+/// Every file change goes through here, so that tests can simulate a crash between any two changes.
 fn operation<T>(change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     #[cfg(test)]
     tests::may_go_on()?;
     change()
 }
 
-/// Keeps zoo.cfg as it is, before a reconfiguration takes its members out.
+/// Copies zoo.cfg before a reconfiguration removes its member lines.
 pub(super) fn back_up(static_file: &Path) -> Result<(), String> {
     let bytes = fs::read(static_file).map_err(|error| format!("{}: cannot be read: {error}", static_file.display()))?;
     write(&beside(static_file, ".bak"), &bytes)

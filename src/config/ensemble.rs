@@ -1,7 +1,7 @@
-//! The members of an ensemble as zoo.cfg names them: `server.N`, `group.N`, `weight.N`, `version`.
+//! Parsing of the membership keys in zoo.cfg: `server.N`, `group.N`, `weight.N`, `version`.
 //!
-//! The types and the form of a `server.N` are the room `quorum`'s; here the lines are read, so that an error can say which
-//! line and key it is about. `group.N = a:b:c` and `weight.N = w` make the quorums hierarchical: then every participant is
+//! The `quorum` module defines the types and the syntax of `server.N`. The lines are read here so that errors can cite
+//! the line and the key. `group.N = a:b:c` and `weight.N = w` enable hierarchical quorums, where every participant is
 //! in exactly one group. Sources: `QuorumPeer.QuorumServer`, `QuorumMaj`, `QuorumHierarchical`.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ pub(super) struct MemberLine {
     pub(super) place: Place,
 }
 
-/// What is wrong with a member or with the whole, without its place.
+/// Converts a membership error. The result has no location yet.
 fn refused(error: QuorumError) -> ConfigError {
     let kind = match error.kind {
         QuorumErrorKind::Conflict | QuorumErrorKind::NoVoter => ErrorKind::Conflict,
@@ -77,7 +77,7 @@ pub(super) fn parse_member(id: ServerId, line: &MemberLine, multi_address: bool)
         .map_err(|error| refused(error).key(&line.key).at(Some(line.place.clone())))
 }
 
-/// The version that these lines say, or 0.
+/// The version in these lines, or 0.
 pub(super) fn version_of(lines: &[MemberLine]) -> Result<i64, ConfigError> {
     lines.iter().rfind(|line| line.key == "version").map_or(Ok(0), parse_version)
 }

@@ -1,7 +1,9 @@
-//! The shell scripts that Apache's start scripts read beside zoo.cfg ([`NAMES`]): many operators keep the flags of the Java machine there.
+//! The shell scripts next to zoo.cfg that Apache's start scripts source ([`NAMES`]). Many operators keep their JVM
+//! flags there.
 //!
-//! No shell runs here. Plain assignments are carried out, with variables and quotes as in `export JVMFLAGS="$JVMFLAGS -Dkey=value"`; lines
-//! with anything else are named, so that the operator can set those flags elsewhere.
+//! No shell is run. Plain assignments are evaluated, with variables and quotes as in
+//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. Other lines are reported, so that the operator can set those flags
+//! elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +13,10 @@ pub(super) const NAMES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 /// Variables of the environment by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// What a script has that is not understood.
+/// The parts of a script that could not be evaluated.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Problems {
-    /// Lines that are no plain assignments, from 1. Of an `if` or a loop only its first line.
+    /// Numbers (from 1) of lines that are not plain assignments. For an `if` or a loop, only the first line is listed.
     pub(super) lines: Vec<usize>,
     /// Variables that are used and not set.
     pub(super) unset: BTreeSet<String>,
@@ -47,7 +49,7 @@ fn is_function(words: &[Word]) -> bool {
     words.len() > 1 && words.last().is_some_and(|word| word.text == "{")
 }
 
-/// Whether the command consists of assignments only, which have been carried out then.
+/// Executes the command if it consists only of assignments, and returns whether it did.
 fn execute(words: &[Word], variables: &mut Variables, unset: &mut BTreeSet<String>) -> bool {
     let is_export = words.first().is_some_and(|word| word.text == "export");
     let words = if is_export { &words[1..] } else { words };
@@ -57,7 +59,7 @@ fn execute(words: &[Word], variables: &mut Variables, unset: &mut BTreeSet<Strin
         return false;
     }
     for (word, (name, value)) in words.iter().filter_map(|word| Some((word, word.assignment()?))) {
-        // Flags are usually added to those that are there, if there are any.
+        // Scripts often append to variables that may be unset, so do not report those.
         unset.extend(word.unset.iter().filter(|unset| unset.as_str() != name && !unset.ends_with("JVMFLAGS")).cloned());
         match name.strip_suffix('+') {
             Some(name) => variables.entry(name.to_owned()).or_default().push_str(value),
@@ -81,7 +83,7 @@ fn is_of_name(letter: char) -> bool {
 #[derive(Debug, Default)]
 struct Word {
     text: String,
-    /// Nothing in it needs a shell.
+    /// Whether the word can be evaluated without a shell.
     is_plain: bool,
     unset: BTreeSet<String>,
 }
@@ -93,7 +95,7 @@ impl Word {
     }
 }
 
-/// The script from where it has been read to.
+/// The unread rest of the script.
 struct Reader<'a> {
     rest: &'a str,
     line: usize,
@@ -111,7 +113,7 @@ impl Reader<'_> {
         self.rest.chars().next()
     }
 
-    /// Where the next command begins; `None` at the end of the script.
+    /// Returns the line number of the next command, or `None` at the end of the script.
     fn skip_to_command(&mut self) -> Option<usize> {
         loop {
             match self.peek()? {
@@ -128,7 +130,7 @@ impl Reader<'_> {
         self.rest = &self.rest[self.rest.find('\n').unwrap_or(self.rest.len())..];
     }
 
-    /// Its words, up to the end of the line or a semicolon.
+    /// Reads words up to the end of the line or a semicolon.
     fn command(&mut self, variables: &Variables) -> Vec<Word> {
         let mut words = Vec::new();
         loop {
@@ -168,12 +170,12 @@ impl Reader<'_> {
                 _ => word.text.push(letter),
             }
         }
-        // A quote without its end.
+        // An unterminated quote.
         word.is_plain &= quote.is_none();
         word
     }
 
-    /// What follows a backslash. Between quotes it only protects letters that mean something there.
+    /// Reads the character after a backslash. Inside double quotes, a backslash escapes only special characters.
     fn escaped(&mut self, is_quoted: bool, word: &mut Word) {
         match self.next() {
             None | Some('\n') => {}
@@ -186,7 +188,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What follows a dollar sign: `NAME`, `{NAME}` or `{NAME:-default}`.
+    /// Expands `NAME`, `{NAME}` or `{NAME:-default}` after a dollar sign.
     fn variable(&mut self, variables: &Variables, word: &mut Word) {
         let inner = self.rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).map(|(inner, _)| inner);
         let (len, name, default) = match inner {
@@ -200,7 +202,7 @@ impl Reader<'_> {
             }
         };
         if !is_name(name) || default.is_some_and(|default| default.contains(['$', '`', '"', '\'', '\\'])) {
-            // A command, an argument of the script, or more than a name.
+            // A command substitution, a script argument or a complex expansion.
             word.is_plain = false;
             word.text.push('$');
             return;

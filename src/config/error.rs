@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, said so that the operator can mend it: where, which key, what, and what to do.
+//! Configuration errors. Each gives the location, the key, the problem and how to fix it.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -19,9 +19,9 @@ pub enum Place {
     File(PathBuf),
     /// The command line.
     CommandLine,
-    /// The flags of the Java machine, in the environment.
+    /// The server's JVM flags in the environment.
     Environment,
-    /// The same for a client.
+    /// A client's JVM flags in the environment.
     ClientEnvironment,
 }
 
@@ -37,22 +37,22 @@ impl fmt::Display for Place {
     }
 }
 
-/// The kinds of trouble, in the order in which reading meets them.
+/// Error categories, in the order in which loading encounters them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
     /// A file cannot be read.
     Unreadable,
     /// A file is not in Properties syntax.
     Syntax,
-    /// A key that must be there is not.
+    /// A required key is missing.
     Missing,
     /// A value that its key does not allow.
     Value,
     /// Two settings that contradict each other.
     Conflict,
-    /// A setting whose point is to protect, and which this server cannot keep: better not to start than to serve unprotected.
+    /// A security setting that this server cannot enforce. Refusing to start is safer than running unprotected.
     Unprotected,
-    /// A complete and valid ensemble, which this version does not serve.
+    /// A valid ensemble configuration that this version does not support.
     Ensemble,
     /// The data folder cannot be used.
     DataFolder,
@@ -61,9 +61,9 @@ pub enum ErrorKind {
 /// Why the server cannot start with this configuration.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub struct ConfigError {
-    /// What sort of trouble.
+    /// The error category.
     pub kind: ErrorKind,
-    /// Where; `None` if nothing in particular is at fault (a missing key when there is no file).
+    /// The location, if there is one. For example, a missing key has none if there is no file.
     pub place: Option<Place>,
     /// The key at fault, as it was written.
     pub key: Option<String>,

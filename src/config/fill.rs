@@ -1,4 +1,4 @@
-//! From the configuration to the options of the rooms.
+//! Converts the configuration into the options of each module.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use crate::time::Instant;
 use crate::zab::HistoryOptions;
 use crate::{pipeline, replica, server, storage, tree};
 
-/// Connections that wait to be accepted, if nothing is said: more than Java's 50, because clients that lost a server come
-/// back all at once.
+/// Larger than Java's 50, because all clients of a failed server reconnect at once.
 const LISTEN_BACKLOG_DEFAULT: u32 = 1024;
 
-/// The number that stands in the session ids of a single server, whatever its `myid` says (`ZooKeeperServer`).
+/// The server id in the session ids of a standalone server, regardless of `myid` (`ZooKeeperServer`).
 const STANDALONE_SESSION_SERVER_ID: ServerId = ServerId(1);
 
-/// How long the end of the server may take before connections are cut: SIGTERM ends it in under a second.
+/// How long shutdown waits before it drops connections. SIGTERM must stop the server within a second.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Handshakes that may go on at once if nothing is said. Apache's server has no limit then; more than these would only time out.
+/// Default limit of concurrent TLS handshakes. Apache's server has no default limit, but more handshakes would only
+/// time out.
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
-/// A record is longer than the request that caused it: the path of a sequential znode, a header, the stat of each part of a
-/// multi. And a closed session's record names all its ephemerals, however short the request was.
+/// A record can be longer than its request: it adds a sequential znode's path, a header, and a stat for each part of a
+/// multi. A closeSession record lists all ephemerals of the session, however short the request was.
 const RECORD_LEN_MIN: usize = 8 << 20;
 
 /// The longest transaction, in bytes. Apache's servers reject records longer than `jute.maxbuffer` plus its extra size, by default twice
@@ -37,21 +37,21 @@ fn txn_bytes_max(request_len_max: usize) -> usize {
     apaches_max.saturating_sub(pipeline::TXN_OVERHEAD_BYTES).max(pipeline::TXN_OVERHEAD_BYTES)
 }
 
-/// What only the moment of the start can tell.
+/// Values that are known only at startup.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// Now.
+    /// The start time.
     pub now: Instant,
-    /// Numbers that nobody can guess.
+    /// Unpredictable random numbers.
     pub random: [u64; 3],
-    /// What `envi` tells.
+    /// The values that `envi` reports.
     pub environment: EnvironmentStatus,
-    /// Whether this machine speaks IPv6.
+    /// Whether this machine supports IPv6.
     pub has_ipv6: bool,
 }
 
 impl Config {
-    /// The options of the server, alone or a member of an ensemble. The folders are those that [`prepare`] made.
+    /// Builds the options of a standalone server or an ensemble member. The folders are those that [`prepare`] created.
     pub fn server_options(&self, start: &Start) -> server::options::Options {
         let [hash_seed, log_id, seed] = start.random;
         let auth = pipeline::auth::Options {
@@ -181,7 +181,7 @@ impl Config {
             timeout_min_ms: self.session.timeout_min_ms,
             timeout_max_ms: self.session.timeout_max_ms,
             listen_backlog: self.client.listen_backlog.map_or(-1, u32::cast_signed),
-            // A single server has none, whatever `myid` says.
+            // A standalone server reports 0, regardless of `myid`.
             server_id: self.quorum.as_ref().map_or(0, |quorum| quorum.my_id),
             member: self.quorum.as_ref().map(QuorumConfig::member_status),
         }
@@ -215,7 +215,8 @@ impl QuorumConfig {
                 local_session_upgrading: self.local_sessions_upgrading,
                 accept_unknown: self.accept_unknown,
                 force_snapshot_sync: self.force_snapshot_sync,
-                // Far more than Apache's 500 by default: a learner that was away for a minute gets what it missed, not everything.
+                // The default is far above Apache's 500, so a learner that was away for a minute gets a diff instead of
+                // a snapshot.
                 history: HistoryOptions {
                     count_max: defaults.replica.history.count_max.max(self.history_len as usize),
                     count_min: self.history_len as usize,
@@ -260,7 +261,7 @@ impl QuorumConfig {
     }
 }
 
-/// All interfaces are the IPv6 ones where there are any, which take IPv4 too.
+/// Without a host, uses the IPv6 wildcard address if IPv6 is available. It also accepts IPv4.
 fn address(listen: Listen, has_ipv6: bool) -> SocketAddr {
     let any = if has_ipv6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     listen.host.map_or_else(|| SocketAddr::new(any, listen.port), |host| host.with_port(listen.port))

@@ -21,7 +21,7 @@ pub(super) struct LoginModule {
     pub(super) options: BTreeMap<String, String>,
 }
 
-/// Where and how the file is not what it has to be.
+/// A syntax error and its line.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{problem}")]
 pub(super) struct JaasError {
@@ -71,7 +71,7 @@ fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError>
         let value = words.some("the value of an option")?;
         let value = words.word(value, "the value of an option")?;
         if value.contains("${") {
-            // Java would put a system property there.
+            // Java would substitute a system property.
             return Err(
                 words.error(format!("the value of {key} uses a system property (${{...}}), which is not supported"))
             );
@@ -85,7 +85,7 @@ enum Token {
     Sign(char),
 }
 
-/// The text as Java's `StreamTokenizer` takes it apart.
+/// A tokenizer that behaves like Java's `StreamTokenizer`.
 struct Words<'a> {
     rest: &'a str,
     line: usize,
@@ -137,7 +137,7 @@ impl Words<'_> {
                 let Some(end) = self.rest.find("*/") else { return Err(self.error("unterminated comment")) };
                 self.skip(end + 2);
             } else if self.rest.starts_with('/') {
-                // One slash is as good as two to Java.
+                // Java also treats a single slash as the start of a comment.
                 self.skip(self.rest.find('\n').unwrap_or(self.rest.len()));
             } else {
                 return Ok(());

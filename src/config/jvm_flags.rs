@@ -1,8 +1,8 @@
-//! System properties among the flags for a Java machine (`SERVER_JVMFLAGS`, `JVMFLAGS`): where operators of Apache's server put
-//! what its zoo.cfg does not take.
+//! System properties in JVM flags (`SERVER_JVMFLAGS`, `JVMFLAGS`). Operators of Apache's server use them for settings
+//! that zoo.cfg does not accept.
 //!
-//! `-Dzookeeper.KEY=VALUE` means what `KEY=VALUE` means in zoo.cfg, unless Apache's server reads the key from the file alone; a
-//! few properties have names of their own. All other flags mean nothing here.
+//! `-Dzookeeper.KEY=VALUE` is equivalent to `KEY=VALUE` in zoo.cfg, unless Apache's server reads that key only from the
+//! file. A few properties have no `zookeeper.` prefix. All other flags are ignored.
 //!
 //! The variables come from the environment and from the scripts beside zoo.cfg ([`env_file`]).
 
@@ -77,14 +77,15 @@ const MONITORING_TEXT: &str = "ignored, this server has no Java agents and no JM
 /// The flags, and where they were found.
 pub(super) struct Flags {
     all: String,
-    /// Those of the environment.
+    /// The flags from the environment only.
     environment: String,
     /// The scripts that were read.
     scripts: Vec<(PathBuf, String)>,
 }
 
 impl Flags {
-    /// The flags that `zkServer.sh` would start Java with: those of the environment, after the scripts in the folder of zoo.cfg.
+    /// Computes the flags that `zkServer.sh` would pass to Java, by applying the scripts next to zoo.cfg to the
+    /// environment.
     pub(super) fn read(environment: &Variables, folder: Option<&Path>, notices: &mut Vec<Notice>) -> Self {
         let mut variables = environment.clone();
         let mut scripts = Vec::new();
@@ -136,7 +137,7 @@ impl Flags {
         found.unwrap_or(Place::Environment)
     }
 
-    /// Monitoring of the Java machine that the operator relies on.
+    /// Notices about JVM monitoring that is configured but cannot work here.
     fn monitoring(&self, variables: &Variables) -> Vec<Notice> {
         let notice = |key: &str, place| Notice {
             kind: NoticeKind::Different,
@@ -163,7 +164,7 @@ fn join(variables: &Variables) -> String {
     flags.join(" ")
 }
 
-/// What to tell about a script that was not understood as a whole.
+/// The notice for a script that could only partly be evaluated.
 fn problem_text(problems: &env_file::Problems) -> Option<String> {
     let mut parts = Vec::new();
     if !problems.lines.is_empty() {
@@ -185,7 +186,8 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// Flags with their keys and values, in order. Quotes mean nothing: `zkServer.sh` lets the shell cut the flags at blanks.
+/// Flags with their keys and values, in order. Quotes have no effect, because `zkServer.sh` lets the shell split the
+/// flags at whitespace.
 fn settings(flags: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     flags.split_ascii_whitespace().filter_map(|flag| {
         let (name, value) = flag.strip_prefix("-D")?.split_once('=')?;

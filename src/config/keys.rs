@@ -1,22 +1,22 @@
-//! Every key that Apache's server knows, and what becomes of it here.
+//! Every key of Apache's server, and its effect in this server.
 //!
-//! A key is looked up without its `zookeeper.` prefix. The list follows Apache's administrator's guide and the properties
-//! that its code reads besides (3.9 and master). A key that is not in it is unknown to both servers.
+//! Keys are looked up without the `zookeeper.` prefix. The list follows Apache's administrator's guide and the
+//! additional properties that its code reads (3.9 and master). Any other key is unknown to both servers.
 
 use super::notices::NoticeKind;
 
 /// What a key does here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// It acts.
+    /// The key takes effect.
     Acts,
-    /// It does nothing, and the notice says why.
+    /// The key is ignored, and the notice explains why.
     None(NoticeKind),
-    /// As `None`, but only worth a word when it is set to something other than `false`.
+    /// Like `None`, but there is no notice if the value is `false`.
     NoneUnlessFalse(NoticeKind),
 }
 
-/// The effect of `key`, which has lost its `zookeeper.` prefix.
+/// `key` must not have the `zookeeper.` prefix.
 pub(super) fn effect(key: &str) -> Effect {
     if ACTS.contains(&key) {
         return Effect::Acts;
@@ -44,12 +44,12 @@ pub(super) fn effect(key: &str) -> Effect {
     Effect::None(NoticeKind::Unknown)
 }
 
-/// All known keys, except those of which only the first part is known.
+/// All known keys, except wildcard patterns.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
     [ACTS, UNPROTECTED, NOT_BUILT, NO_SUCH_PART].into_iter().flatten().copied().filter(|key| !key.ends_with('*'))
 }
 
-/// Keys that `load` reads; a test holds that it reads these and no others.
+/// Keys that `load` reads. A test checks that it reads exactly these.
 pub(super) const ACTS: &[&str] = &[
     // Apache's.
     "4lw.commands.whitelist",
@@ -159,7 +159,8 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.spin",
 ];
 
-/// Keys whose point is to protect. Those without which clients would be let in unchecked act, or are errors (see `load`).
+/// Ignored security keys. If ignoring a key would admit unchecked clients, the key takes effect or is an error instead
+/// (see `load`).
 const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "audit.enable", "fips-mode"];
 
 const NOT_BUILT: &[&str] = &[
@@ -253,7 +254,7 @@ const NO_SUCH_PART: &[&str] = &[
 mod tests {
     use super::*;
 
-    /// The keys of reference/zookeeper.md 1.11, families by one member.
+    /// The keys of Apache's server, with one example for each family of keys.
     const REFERENCE: &str = "dataDir dataLogDir clientPort clientPortAddress secureClientPort secureClientPortAddress
         observerMasterPort clientPortListenBacklog tickTime initLimit syncLimit connectToLearnerMasterLimit maxClientCnxns
         minSessionTimeout maxSessionTimeout localSessionsEnabled localSessionsUpgradingEnabled electionAlg

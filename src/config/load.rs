@@ -21,7 +21,7 @@ use crate::quorum::HostPort;
 /// Where the configuration comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Nothing was said: 127.0.0.1:2181, data in `./data`.
+    /// No arguments: 127.0.0.1:2181, data in `./data`.
     Default,
     /// A zoo.cfg.
     File(PathBuf),
@@ -38,17 +38,17 @@ pub enum Source {
     },
 }
 
-/// What has to be known about the machine.
+/// The machine properties that determine the core layout.
 #[derive(Clone, Debug)]
 pub struct Machine {
     /// The cores this process may run on, ascending, at least one.
     pub cores: Vec<usize>,
-    /// The core to which the interrupts of a folder's disk come, if there is one such core.
+    /// Returns the core that handles the interrupts of a folder's disk, if there is exactly one.
     pub core_of_disk: fn(&Path) -> Option<usize>,
 }
 
 impl Machine {
-    /// A machine with these cores, each of them as near to every disk.
+    /// A machine with these cores and no disk interrupt affinity.
     pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
         Self { cores: cores.into(), core_of_disk: |_| None }
     }
@@ -57,19 +57,20 @@ impl Machine {
 /// The client port if there is no file.
 const PORT_DEFAULT: &str = "2181";
 
-/// What some editors begin a file of UTF-8 with.
+/// Some editors write this at the start of UTF-8 files.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The data folder if there is no file.
 const DATA_DIR_DEFAULT: &str = "data";
 
-/// Reads the source, then `overrides` (`key`, `value`; from the command line), which count more.
+/// Reads the source, then applies `overrides`: key-value pairs from the command line.
 pub fn load(source: &Source, overrides: &[(String, String)], machine: &Machine) -> Result<Config, ConfigError> {
     load_with_environment(source, &Variables::new(), overrides, machine)
 }
 
-/// As [`load()`], with the flags that Apache's start scripts would give Java, from the environment (`SERVER_JVMFLAGS`, `JVMFLAGS`) and from
-/// `zookeeper-env.sh` and `java.env` beside zoo.cfg: the system properties among them count, but less than the source, as in Apache's server.
+/// Like [`load()`], but also reads the JVM flags that Apache's start scripts would use. They come from the environment
+/// (`SERVER_JVMFLAGS`, `JVMFLAGS`) and from `zookeeper-env.sh` and `java.env` next to zoo.cfg. As in Apache's server,
+/// the source overrides their system properties.
 pub fn load_with_environment(
     source: &Source,
     environment: &Variables,
@@ -160,7 +161,7 @@ pub(super) fn read_properties(path: &Path) -> Result<(Vec<properties::Entry>, bo
         ConfigError::new(ErrorKind::Unreadable, problem, "use an existing zoo.cfg that the server's user can read")
             .at(place)
     })?;
-    // Editors on Windows put it there, and Java would take it for the begin of the first key.
+    // Windows editors add a byte order mark, which Java would treat as part of the first key.
     let text = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
     let entries = properties::parse(text).map_err(|error| {
         let place = Place::Line { file: path.to_owned(), line: error.line };
@@ -207,8 +208,8 @@ fn assemble(
     Ok(Config { client, session, access, security, tree, storage, cores, my_id, quorum, notices })
 }
 
-/// The schemes of which a client must have one (`AuthenticationHelper`); empty if everyone is let in. A setting that this
-/// server could not keep is an error: to go on would let in whom the operator wants to keep out.
+/// A client must authenticate with one of these schemes (`AuthenticationHelper`). Empty if authentication is optional.
+/// A setting that this server cannot enforce is an error, because ignoring it would admit unauthorized clients.
 fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Result<BTreeSet<String>, ConfigError> {
     let unprotected = |setting: &Setting, problem: String, advice: &str| {
         ConfigError::new(ErrorKind::Unprotected, problem, advice).key(&setting.key).at(Some(setting.place.clone()))
@@ -387,7 +388,7 @@ fn no_port(settings: &Settings) -> ConfigError {
     missing(settings, "clientPort", "is not set, so no client could connect", "set it: clientPort=2181")
 }
 
-/// The error for a key that has to be set. It names the line with a misspelling of the key, if there is one.
+/// The error for a missing required key. It cites the line with a misspelling of the key, if there is one.
 fn missing(settings: &Settings, key: &str, problem: &str, advice: &str) -> ConfigError {
     let error = |advice: String, place| ConfigError::new(ErrorKind::Missing, problem, advice).key(key).at(place);
     match settings.misspelling_of(key) {
@@ -479,7 +480,7 @@ fn secret_passwords(settings: &mut Settings) -> Result<bool, ConfigError> {
     }
 }
 
-/// The ensemble, if the lines describe one that is to be served as one, and the client address of this server's own line.
+/// Returns the ensemble, unless the server runs standalone, and the client address from this server's `server.N` line.
 #[allow(clippy::type_complexity, reason = "two results of one reading, named where they are taken apart")]
 fn quorum(
     settings: &mut Settings,
@@ -541,7 +542,8 @@ fn quorum(
         );
     }
     let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
-    // A server that joins the only participant, or was removed, has a copy of the ensemble's data: alone it would let clients change it.
+    // A server that joins the only participant, or was removed, has a copy of the ensemble's data. Running standalone
+    // would let clients change that copy.
     let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
     let is_alone = participants == 0 || (participants == 1 && standalone_enabled && !is_other);
     if is_alone && observers > 0 {
@@ -635,7 +637,7 @@ fn quorum(
     Ok((Some(quorum), own_address))
 }
 
-/// Keys that act in an ensemble, and are worth a word where there is none.
+/// Keys that apply only to an ensemble. A standalone server reports them as ignored.
 const ENSEMBLE_KEYS: &[&str] = &[
     "cnxTimeout",
     "commitLogCount",
@@ -656,8 +658,8 @@ const ENSEMBLE_KEYS: &[&str] = &[
     "zoo.quorum.acceptUnknown",
 ];
 
-/// Without TLS and SASL between servers, whoever reaches their ports is one of them: where they are asked for, to go on without
-/// would let in whom the operator wants to keep out.
+/// Rejects TLS and SASL between servers, which are not supported. Ignoring these settings would let any host that
+/// reaches the ports act as a member.
 fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result<(), ConfigError> {
     let key = if ssl_quorum {
         "sslQuorum"
@@ -676,7 +678,7 @@ fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result
     .at(Some(setting.place)))
 }
 
-/// The three contradictions that Apache refuses.
+/// Rejects the same three contradictory combinations as Apache.
 fn check_quorum_sasl(settings: &mut Settings) -> Result<(), ConfigError> {
     let enabled = settings.boolean("quorum.auth.enableSasl", false)?;
     let server = settings.boolean("quorum.auth.serverRequireSasl", false)?;

@@ -10,7 +10,7 @@ use super::{ConfigError, ConfigFiles, ErrorKind, Notice, NoticeKind, Place, dyna
 use crate::ids::ServerId;
 use crate::quorum::{Member, Membership};
 
-/// What the files say about the ensemble.
+/// The membership lines from the configuration files.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MemberLines {
     /// The committed configuration.
@@ -27,7 +27,7 @@ pub(super) struct MemberLines {
     is_said_elsewhere: bool,
 }
 
-/// This server, as its newest configuration names it.
+/// This server's entry in its newest configuration.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
     pub(super) member: Member,
@@ -128,7 +128,7 @@ fn of_zoo_cfg(
     settings: &mut Settings,
     lines: Vec<MemberLine>,
 ) -> Result<(Vec<MemberLine>, Option<PathBuf>), ConfigError> {
-    // The last of several equal keys counts.
+    // If a key is repeated, the last value wins.
     let mut last: Vec<MemberLine> = Vec::new();
     for line in lines {
         last.retain(|earlier| earlier.key != line.key);
@@ -145,7 +145,7 @@ fn of_zoo_cfg(
         .key(&line.key)
         .at(Some(line.place.clone())));
     }
-    // The version stands at the end of the file's name, in hexadecimal.
+    // The file name ends with the version, in hexadecimal.
     let version = dynamic.value.rsplit_once('.').and_then(|(_, version)| i64::from_str_radix(version, 16).ok());
     let file = PathBuf::from(&dynamic.value);
     Ok((of_dynamic_file(&file, version)?, Some(file)))

@@ -1,8 +1,8 @@
-//! The operator's words into typed values: zoo.cfg, the command line, and what both leave open.
+//! Configuration: turns zoo.cfg, the command line and defaults into typed values.
 //!
-//! A zoo.cfg that Apache ZooKeeper accepts is accepted as it is: same syntax ([`properties`]), same keys, units, defaults and
-//! errors; keys that do nothing here are named once ([`Notices`]). [`Config`] holds every value that acts, defaults filled
-//! in, so that nobody after this room asks what an absent key means. Our own keys begin with `zoo.`:
+//! A zoo.cfg for Apache ZooKeeper works unchanged, with the same syntax ([`properties`]), keys, units, defaults and
+//! errors. Ignored keys are reported once ([`Notices`]). [`Config`] holds every effective value with defaults filled
+//! in, so other modules never interpret an absent key. Keys specific to this server begin with `zoo.`:
 //!
 //! | key | meaning | default |
 //! |---|---|---|
@@ -13,10 +13,12 @@
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
 //! | `zoo.spin` | microseconds that replica and log look for work before they sleep | 0 with up to 4 cores, else 50 |
 //!
-//! Three things differ from Apache's server on purpose: old snapshots are purged unless `autopurge.purgeInterval` says
-//! otherwise; `jute.maxbuffer`, `readonlymode.enabled` and `znode.container.*`, which Apache reads as Java system properties
-//! only, act in the file too, with and without the `zookeeper.` prefix; and a setting that keeps out clients who have not
-//! proved who they are is an error where it cannot be kept.
+//! There are three deliberate differences from Apache's server:
+//!
+//! - Old snapshots are purged unless `autopurge.purgeInterval` disables purging.
+//! - `jute.maxbuffer`, `readonlymode.enabled` and `znode.container.*` also work in the file, with or without the
+//!   `zookeeper.` prefix. Apache reads them only as Java system properties.
+//! - A setting that excludes unauthenticated clients is an error if this server cannot enforce it.
 
 mod client;
 mod cores;
@@ -57,18 +59,18 @@ use crate::admin::word::Whitelist;
 use crate::pipeline::auth::DigestAlgorithm;
 use crate::quorum::{Member, Membership, PeerType};
 
-/// Every value that acts, as it is after defaults, units and corrections.
+/// The effective configuration, after defaults, unit conversions and corrections.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where clients connect, and how many may.
+    /// Client port and connection limits.
     pub client: ClientConfig,
-    /// How long sessions live.
+    /// Session settings.
     pub session: SessionConfig,
-    /// Who may do what.
+    /// Authentication and access control.
     pub access: AccessConfig,
     /// TLS and SASL.
     pub security: SecurityConfig,
-    /// What the tree allows.
+    /// Features of the data tree.
     pub tree: TreeConfig,
     /// Where and how data is kept.
     pub storage: StorageConfig,
@@ -78,11 +80,11 @@ pub struct Config {
     pub my_id: Option<i64>,
     /// The ensemble this server is to be part of; `None` for a single server.
     pub quorum: Option<QuorumConfig>,
-    /// What to tell the operator.
+    /// Warnings for the operator.
     pub notices: Notices,
 }
 
-/// Where clients connect, and how many may.
+/// Client port and connection limits.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// `clientPort` and `clientPortAddress`, or the client address of this server's own `server.N` line. `None` if there is only
@@ -92,7 +94,7 @@ pub struct ClientConfig {
     pub listen_backlog: Option<u32>,
     /// `maxClientCnxns`: connections from one address; `None` is no limit.
     pub cnxns_per_address_max: Option<u32>,
-    /// `maxCnxns`: connections in all; `None` is no limit.
+    /// `maxCnxns`: total connections; `None` is no limit.
     pub cnxns_max: Option<u32>,
     /// `nio.sessionlessCnxnTimeout`, milliseconds: a connection without a session is closed after it.
     pub sessionless_timeout_ms: u32,
@@ -105,14 +107,14 @@ pub struct ClientConfig {
 /// An address of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Host {
-    /// Without its zone.
+    /// The address without its zone.
     pub ip: IpAddr,
     /// The number of the interface to which a link-local IPv6 address belongs (`fe80::1%eth0`); 0 for all other addresses.
     pub zone: u32,
 }
 
 impl Host {
-    /// As a socket has it.
+    /// Returns the socket address, including the zone.
     pub fn with_port(self, port: u16) -> SocketAddr {
         match self.ip {
             IpAddr::V4(ip) => SocketAddr::from((ip, port)),
@@ -150,26 +152,27 @@ impl fmt::Display for Listen {
     }
 }
 
-/// How long sessions live.
+/// Session settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionConfig {
-    /// `tickTime`, milliseconds: the step of all session times.
+    /// `tickTime`, milliseconds: the granularity of session timing.
     pub tick_ms: u32,
     /// `minSessionTimeout`, milliseconds; by default 2 ticks.
     pub timeout_min_ms: u32,
     /// `maxSessionTimeout`, milliseconds; by default 20 ticks.
     pub timeout_max_ms: u32,
-    /// `readonlymode.enabled`: also allows the word `isro`.
+    /// `readonlymode.enabled`: also allows the four-letter command `isro`.
     pub read_only_mode: bool,
     /// Whether sessions may have passwords that no client can derive. Not with `zoo.sessionPasswords=apache`.
     pub secret_passwords: bool,
 }
 
-/// Who may do what.
+/// Authentication and access control.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessConfig {
-    /// `enforce.auth.schemes`, if `enforce.auth.enabled`: a client that has an identity of none of these schemes may only
-    /// authenticate, and is answered SESSIONCLOSEDREQUIRESASLAUTH and closed for anything else. Empty: everyone may ask.
+    /// `enforce.auth.schemes`, if `enforce.auth.enabled`. A client without an identity in one of these schemes may only
+    /// authenticate. Any other request gets SESSIONCLOSEDREQUIRESASLAUTH and closes the connection. If empty,
+    /// authentication is optional.
     pub enforced_schemes: BTreeSet<String>,
     /// `skipACL`: no access is ever checked.
     pub skip_acl: bool,
@@ -177,7 +180,8 @@ pub struct AccessConfig {
     pub digest_enabled: bool,
     /// `DigestAuthenticationProvider.digestAlg`.
     pub digest_algorithm: DigestAlgorithm,
-    /// `DigestAuthenticationProvider.superDigest`, `user:base64(hash(user:password))`: whoever proves it may do everything.
+    /// `DigestAuthenticationProvider.superDigest`, `user:base64(hash(user:password))`: this identity has all
+    /// permissions.
     pub super_digest: Option<Secret>,
 }
 
@@ -191,7 +195,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What the tree allows.
+/// Features of the data tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TreeConfig {
     /// `extendedTypesEnabled`: TTL nodes.
@@ -208,7 +212,7 @@ pub struct TreeConfig {
     pub close_session_txn: bool,
     /// `znode.container.checkIntervalMs`, milliseconds.
     pub container_check_interval_ms: u32,
-    /// `znode.container.maxPerMinute`: most container and TTL nodes removed in a minute.
+    /// `znode.container.maxPerMinute`: maximum number of container and TTL nodes removed per minute.
     pub container_removals_per_minute: u32,
     /// `znode.container.maxNeverUsedIntervalMs`, milliseconds; `None`: a container that never had a child stays.
     pub container_never_used_ms: Option<u64>,
@@ -221,11 +225,11 @@ pub struct StorageConfig {
     pub data_dir: PathBuf,
     /// `dataLogDir`, absolute, by default `dataDir`: the log in the folder [`FOLDER`].
     pub data_log_dir: PathBuf,
-    /// `datadir.autocreate`: missing folders are made.
+    /// `datadir.autocreate`: missing folders are created.
     pub autocreate: bool,
     /// `forceSync`: without it a write is acknowledged before it is durable.
     pub force_sync: bool,
-    /// `fsync.warningthresholdms`: a sync of the log that takes longer is told.
+    /// `fsync.warningthresholdms`: slower log syncs cause a warning.
     pub sync_warning_ms: u64,
     /// `snapCount`: transactions between snapshots.
     pub snap_count: u32,
@@ -233,7 +237,7 @@ pub struct StorageConfig {
     pub snap_log_bytes: Option<u64>,
     /// `preAllocSize`, in bytes, but not more than `txnLogSizeLimitInKb`: size of a log segment.
     pub segment_bytes: u64,
-    /// `snapshot.trust.empty`: a log of Apache's without a snapshot is taken for the whole history.
+    /// `snapshot.trust.empty`: an Apache log without a snapshot is accepted as the complete history.
     pub trusts_empty_snapshot: bool,
     /// `autopurge.*`.
     pub autopurge: Autopurge,
@@ -244,37 +248,37 @@ pub struct StorageConfig {
 pub struct Autopurge {
     /// `autopurge.snapRetainCount`: how many snapshots stay, at least 3.
     pub retain: u32,
-    /// When.
+    /// When to purge.
     pub when: PurgeWhen,
 }
 
 /// When to purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PurgeWhen {
-    /// Whenever a snapshot is complete: so it is here if nothing is said.
+    /// After each completed snapshot. This is the default.
     AfterSnapshot,
-    /// Every so many milliseconds, and at start.
+    /// `autopurge.purgeInterval` in milliseconds. The server currently treats this like `AfterSnapshot`.
     EveryMs(u64),
     /// Never (`autopurge.purgeInterval=0`).
     Never,
 }
 
-/// What an ensemble needs to know besides.
+/// Additional settings of an ensemble member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
     /// All members.
     pub ensemble: Membership,
-    /// A newer configuration that was proposed when the server ended (`zoo.cfg.dynamic.next`).
+    /// A newer configuration that was proposed but not committed when the server stopped (`zoo.cfg.dynamic.next`).
     pub last_seen: Option<Membership>,
     /// This server's own line, which `ensemble` lacks before the server joins and after its removal.
     pub own: Member,
-    /// `standaloneEnabled`: one voter is no ensemble.
+    /// `standaloneEnabled`: a single voter runs standalone.
     pub standalone_enabled: bool,
-    /// Where members that change at runtime are kept.
+    /// Where reconfigurations save the membership.
     pub config_files: ConfigFiles,
     /// The members in zoo.cfg, even if a newer configuration is used.
     pub in_zoo_cfg: Option<Membership>,
-    /// Which of them this is.
+    /// This server's id.
     pub my_id: i64,
     /// `initLimit`, ticks.
     pub init_limit: u32,
@@ -300,7 +304,7 @@ pub struct QuorumConfig {
     pub handshake_timeout_ms: u64,
     /// `leaderConnectDelayDuringRetryMs`: between two attempts to connect to the leader, milliseconds.
     pub dial_pause_ms: u32,
-    /// `fastleader.minNotificationInterval`, milliseconds: after so long votes are sent again.
+    /// `fastleader.minNotificationInterval`, milliseconds: initial delay before votes are resent.
     pub notification_min_ms: u32,
     /// `fastleader.maxNotificationInterval`, milliseconds.
     pub notification_max_ms: u32,
@@ -308,13 +312,13 @@ pub struct QuorumConfig {
     pub epoch_wait_max_ms: Option<u32>,
     /// `leaderServes`: clients may connect to the leader.
     pub leader_serves: bool,
-    /// `commitLogCount`: transactions kept in memory for learners that come back, at the least.
+    /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
     pub history_len: u32,
-    /// `zoo.quorum.acceptUnknown`: servers may follow that no configuration names.
+    /// `zoo.quorum.acceptUnknown`: accept learners that are not in any configuration.
     pub accept_unknown: bool,
     /// `forceSnapshotSync`: a leader sends its whole state to every learner.
     pub force_snapshot_sync: bool,
-    /// `db.autocreate`: an empty data folder is an empty tree, and may vote.
+    /// `db.autocreate`: a server with an empty data folder starts with an empty tree and may vote.
     pub db_autocreate: bool,
 }
 
@@ -326,19 +330,19 @@ impl QuorumConfig {
     }
 }
 
-/// Where members that change at runtime are kept.
+/// Where reconfigurations save the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigFiles {
-    /// In `dataDir`: there is no zoo.cfg, or members stand on the command line.
+    /// In `dataDir`, because there is no zoo.cfg or the command line lists members.
     None,
-    /// In this zoo.cfg at present; in a file of their own from the first change on.
+    /// In this zoo.cfg until the first change, then in a dynamic file.
     Static(PathBuf),
-    /// In a file of their own, to which this zoo.cfg points.
+    /// In the dynamic file that this zoo.cfg points to.
     Dynamic(PathBuf),
 }
 
 impl ConfigFiles {
-    /// The zoo.cfg that may be changed with them.
+    /// The zoo.cfg that a reconfiguration may rewrite.
     fn path(&self) -> Option<&Path> {
         match self {
             Self::None => None,
@@ -347,8 +351,8 @@ impl ConfigFiles {
     }
 }
 
-/// Keeps a zoo.cfg that reconfigurations may change, as `zoo.cfg.bak`: at each start that finds the members in it, as Apache's
-/// server does. Who may not write there hears of it, and is served all the same.
+/// Copies zoo.cfg to `zoo.cfg.bak` if reconfigurations may rewrite it. Like Apache's server, does so at every start
+/// while zoo.cfg lists the members. A failure is only logged.
 pub fn back_up(config: &Config) {
     if config.tree.reconfig_enabled
         && let Some(quorum) = &config.quorum

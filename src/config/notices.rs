@@ -1,38 +1,38 @@
-//! What an operator should know about a configuration that works: keys without effect, values that were adjusted.
+//! Warnings about a valid configuration, such as ignored keys and adjusted values.
 //!
-//! Everything is said once, at start, and keys of one kind share a line: a zoo.cfg of an old Apache ensemble may hold dozens.
+//! They are logged once at startup. Keys of the same kind share a line, because an old Apache zoo.cfg may have dozens.
 
 use super::error::Place;
 
 /// Why a key is mentioned, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NoticeKind {
-    /// It asks for protection (encryption, identities, records) that this server does not give.
+    /// The key requests protection (encryption, authentication, auditing) that this server does not provide.
     Unprotected,
-    /// The value was not usable and another stands in its place, as in Apache's server.
+    /// The value was unusable and has been replaced, as in Apache's server.
     Adjusted,
-    /// It acts, but not quite as in Apache's server.
+    /// The key takes effect, but not exactly as in Apache's server.
     Different,
-    /// It asks for something that is not built yet.
+    /// The feature is not implemented yet.
     NotBuilt,
-    /// It matters in an ensemble only, and this is one server.
+    /// The key applies only to an ensemble, and this server is standalone.
     EnsembleOnly,
-    /// It tunes a part that Apache's server has and this one does not.
+    /// The key tunes a component that only Apache's server has.
     NoSuchPart,
     /// Neither server knows it: perhaps a misspelling.
     Unknown,
 }
 
-/// One key and what is to be said about it.
+/// A warning about one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// Why.
+    /// The reason for the notice.
     pub kind: NoticeKind,
     /// The key as it was written; empty if the notice is about a file.
     pub key: String,
     /// Where it was set.
     pub place: Option<Place>,
-    /// The particulars; empty where the kind says it all.
+    /// Details; empty if the kind is explanation enough.
     pub text: String,
 }
 
@@ -41,7 +41,7 @@ pub struct Notice {
 pub struct Notices(pub Vec<Notice>);
 
 impl Notices {
-    /// Lines to print, the most serious first; kinds without particulars are gathered on one line each.
+    /// Lines to print, the most serious first. Notices without details share one line per kind.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (kind, words) in [

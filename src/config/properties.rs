@@ -1,10 +1,12 @@
 //! Java's Properties syntax, in which every zoo.cfg is written.
 //!
-//! A file is a row of natural lines; a backslash before a line's end joins it to the next, whose leading blanks are dropped.
-//! A joined line is `key`, then blanks or one `=` or `:` (with blanks around it), then the value to the line's end, its
-//! trailing blanks included. `#` or `!` at the start makes a comment, which cannot be continued. `\t`, `\n`, `\r`, `\f` and
-//! `\uXXXX` stand for characters, any other escaped character for itself. Bytes are ISO-8859-1.
-//! Source: `java.util.Properties.load(InputStream)`, as ZooKeeper's `QuorumPeerConfig` calls it.
+//! A file is a sequence of natural lines. A trailing backslash joins a line to the next, whose leading whitespace is
+//! dropped. A joined line has a key, a separator and a value. The separator is whitespace, or one `=` or `:` with
+//! optional whitespace. The value includes trailing whitespace.
+//!
+//! A leading `#` or `!` starts a comment, which cannot be continued. `\t`, `\n`, `\r`, `\f` and `\uXXXX` are escapes,
+//! and any other escaped character stands for itself. The encoding is ISO-8859-1. Source:
+//! `java.util.Properties.load(InputStream)`, as ZooKeeper's `QuorumPeerConfig` calls it.
 
 use thiserror::Error;
 
@@ -13,7 +15,7 @@ use thiserror::Error;
 pub struct Entry {
     /// The key, unescaped.
     pub key: String,
-    /// The value, unescaped, with the blanks that end its line.
+    /// The value, unescaped, including trailing whitespace.
     pub value: String,
     /// The natural line on which it begins, from 1.
     pub line: usize,
@@ -21,7 +23,7 @@ pub struct Entry {
     pub last_line: usize,
 }
 
-/// The one thing that cannot be read.
+/// The only possible syntax error.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("a \\u that is not followed by four hexadecimal digits")]
 pub struct MalformedEscape {
@@ -64,7 +66,7 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // A lone backslash leaves nothing behind, so the line after it may still be a comment: so Java has it.
+            // A lone backslash adds no text, so the next line may still be a comment, as in Java.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {
@@ -78,7 +80,7 @@ impl<'a> LogicalLines<'a> {
             }
             text.extend_from_slice(&natural[..natural.len() - 1]);
             if self.position == self.bytes.len() {
-                // Java's reader makes an empty entry of a last line that is but a backslash, unless it ends in `\r\n`.
+                // Java yields an empty entry for a last line with only a backslash, unless it ends in `\r\n`.
                 return (!text.is_empty() || !self.bytes.ends_with(b"\r\n")).then_some((text, begin));
             }
         }

@@ -1,10 +1,10 @@
-//! TLS and SASL for clients: what they are offered, by whose keys and passwords, and what their identities are worth.
+//! TLS and SASL for clients: mechanisms, keys, passwords and privileged identities.
 //!
 //! Sources: `X509Util`, `ClientX509Util`, `NettyServerCnxnFactory`, `X509AuthenticationProvider`; `ServerCnxnFactory`,
 //! `SaslServerCallbackHandler`, `SASLAuthenticationProvider`, `ProviderRegistry`, `ZooKeeperServer.isSaslSuperUser`.
 //!
-//! What asks for protection that is not there (revocation lists, Kerberos, classes of Java) is an error: to go on would let in
-//! whom the operator wants to keep out.
+//! Settings that request unsupported protection (revocation lists, Kerberos, Java classes) are errors. Ignoring them
+//! would admit unauthorized clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -26,11 +26,11 @@ pub struct SecurityConfig {
     pub tls: Option<TlsConfig>,
     /// The users of SASL (DIGEST-MD5), from the section of `java.security.auth.login.config`; `None`: SASL is not offered.
     pub sasl_users: Option<Users>,
-    /// `allowSaslFailedClients`: who fails to prove who he is may stay, as nobody.
+    /// `allowSaslFailedClients`: a client that fails SASL stays connected, without a SASL identity.
     pub sasl_failed_allowed: bool,
-    /// Whether lists may name `sasl` (`authProvider.N`).
+    /// Whether ACLs may use the `sasl` scheme (`authProvider.N`).
     pub sasl_scheme: bool,
-    /// Whether lists may name `x509`.
+    /// Whether ACLs may use the `x509` scheme.
     pub x509_scheme: bool,
     /// `superUser`, `superUser.N`.
     pub sasl_super_users: BTreeSet<String>,
@@ -47,7 +47,7 @@ pub struct SecurityConfig {
 pub struct TlsConfig {
     /// `secureClientPort` and `secureClientPortAddress`.
     pub listen: Option<Listen>,
-    /// `client.portUnification`: `clientPort` takes both.
+    /// `client.portUnification`: `clientPort` accepts both TLS and plaintext.
     pub port_unification: bool,
     /// Keys, trust and versions.
     pub acceptor: Acceptor,
@@ -55,13 +55,13 @@ pub struct TlsConfig {
     pub handshakes_max: Option<u32>,
 }
 
-/// The section of the login configuration that is the server's, unless `sasl.serverconfig` names another.
+/// The server's section in the JAAS file, unless `sasl.serverconfig` sets another.
 const SECTION_DEFAULT: &str = "Server";
 
-/// Options of the digest module that are users.
+/// Prefix of the digest module's options that define users.
 const USER_PREFIX: &str = "user_";
 
-/// Apache's providers by the last part of their classes' names, with what they are here.
+/// Apache's authentication providers, by simple class name.
 const PROVIDERS: &[(&str, Provider)] = &[
     ("SASLAuthenticationProvider", Provider::Sasl),
     ("X509AuthenticationProvider", Provider::X509),
@@ -75,7 +75,7 @@ enum Provider {
     Sasl,
     X509,
     Ensemble,
-    /// There without being asked for.
+    /// Available without configuration.
     Always,
 }
 
@@ -92,7 +92,7 @@ pub(super) fn load(settings: &mut Settings, secure_listen: Option<Listen>) -> Re
         },
         sasl_failed_allowed: settings.flag("allowSaslFailedClients", false),
         sasl_scheme: providers.contains(&Provider::Sasl),
-        // Apache adds it by itself where there is TLS (`QuorumPeerConfig.configureSSLAuth`).
+        // Apache adds this provider automatically when TLS is enabled (`QuorumPeerConfig.configureSSLAuth`).
         x509_scheme: tls.is_some() || providers.contains(&Provider::X509),
         sasl_super_users: settings
             .iter()
@@ -141,7 +141,7 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
         return Ok(None);
     };
     let name = section.as_ref().map_or(SECTION_DEFAULT, |section| &section.value);
-    // Java takes a URL, and a second = for "this file alone".
+    // Java accepts a URL, and a second = that means "only this file".
     let path = file.value.trim_start_matches('=');
     let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));
     let bytes = fs::read(&path).map_err(|error| {
@@ -181,7 +181,7 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
     Ok(Some(Users::new(passwords)))
 }
 
-/// What is said of one store.
+/// The settings of a key store or trust store.
 pub(super) struct StoreSettings {
     pub(super) location: Option<Setting>,
     password: Option<Setting>,
@@ -228,7 +228,7 @@ impl StoreSettings {
         })
     }
 
-    /// The file counts more than the value (`X509Util.getPasswordFromConfigPropertyOrFile`).
+    /// The password file takes precedence over the inline value (`X509Util.getPasswordFromConfigPropertyOrFile`).
     pub(super) fn password(&self) -> Result<Secret, ConfigError> {
         let Some(path) = &self.password_path else {
             return Ok(Secret(self.password.as_ref().map(|setting| setting.value.clone()).unwrap_or_default()));
@@ -290,7 +290,7 @@ fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConf
     Ok(Some(TlsConfig { listen, port_unification, acceptor, handshakes_max }))
 }
 
-/// Checks of clients' certificates that are asked for and not made.
+/// Fails if the settings request an unsupported check of client certificates.
 fn refused_checks(settings: &mut Settings) -> Result<(), ConfigError> {
     let verifies_names = settings.flag("ssl.hostnameVerification", true);
     for (key, what) in [("ssl.crl", "revocation lists are"), ("ssl.ocsp", "OCSP is")] {

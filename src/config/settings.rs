@@ -1,11 +1,11 @@
-//! The settings of a file and a command line in one table, and Java's ways to read a value.
+//! One table for the settings from the file and the command line, with Java-compatible value parsers.
 //!
-//! A key stands in the table without its `zookeeper.` prefix: Apache's server turns every key that it does not parse itself
-//! into the system property `zookeeper.<key>`, so both spellings mean the same. Of several values the last one counts, and
-//! the command line counts more than the file.
+//! Keys are stored without the `zookeeper.` prefix. Apache's server turns every key that it does not parse itself into
+//! the system property `zookeeper.<key>`, so both spellings are equivalent. The last value wins, and the command line
+//! overrides the file.
 //!
-//! Apache reads its own keys strictly (a malformed number ends the start) and system properties leniently (a malformed one
-//! is as good as absent). Both are kept, the second with a notice.
+//! Apache parses its own keys strictly: a malformed number aborts startup. It parses system properties leniently: a
+//! malformed value is ignored. This server does the same, and adds a notice in the lenient case.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,6 @@ impl Setting {
     }
 }
 
-/// The table.
 #[derive(Default)]
 pub(super) struct Settings {
     /// The file that was read, if there was one.
@@ -45,7 +44,7 @@ pub(super) fn canonical(key: &str) -> &str {
 }
 
 impl Settings {
-    /// Adds a setting; one of the same name that was added before no longer counts.
+    /// Adds a setting, replacing an earlier one with the same name.
     pub(super) fn add(&mut self, key: &str, value: &str, place: Place) {
         let key = java_trim(key);
         let setting = Setting { key: key.to_owned(), value: java_trim(value).to_owned(), place };
@@ -94,7 +93,7 @@ impl Settings {
         value
     }
 
-    /// A number of at most `bits` bits, leniently and with Java's prefixes (`Integer.getInteger`, `Long.getLong`).
+    /// Parses a number in `least..=most` leniently, with Java's radix prefixes (`Integer.getInteger`, `Long.getLong`).
     fn lenient(&mut self, key: &'static str, default: i64, least: i64, most: i64) -> i64 {
         let Some(setting) = self.text(key) else { return default };
         match decode(&setting.value).filter(|number| (least..=most).contains(number)) {
@@ -133,7 +132,7 @@ impl Settings {
         for (key, setting) in self.iter() {
             let kind = match keys::effect(key) {
                 Effect::Acts => continue,
-                // Java's syntax allows it, and nothing could be said about it.
+                // Java's syntax allows an empty key, and a notice would have nothing to show.
                 Effect::None(_) if key.is_empty() => continue,
                 Effect::NoneUnlessFalse(_) if setting.value.eq_ignore_ascii_case("false") => continue,
                 Effect::None(kind) | Effect::NoneUnlessFalse(kind) => kind,
@@ -164,7 +163,7 @@ impl Settings {
     }
 }
 
-/// `String.trim` of Java: everything up to the blank goes from both ends.
+/// Java's `String.trim`: removes characters up to U+0020 from both ends.
 fn java_trim(text: &str) -> &str {
     text.trim_matches(|letter| letter <= ' ')
 }
@@ -192,8 +191,8 @@ fn decode(text: &str) -> Option<i64> {
     i64::try_from(if negative { -magnitude } else { magnitude }).ok()
 }
 
-/// `Time.parseTimeInterval` of ZooKeeper, in milliseconds: a number with `ms`, `s`, `m`, `h` or `d`; `bare` milliseconds are
-/// one unit of a number with no suffix.
+/// ZooKeeper's `Time.parseTimeInterval`: converts a number with `ms`, `s`, `m`, `h` or `d` to milliseconds. `bare` is
+/// the unit, in milliseconds, of a number without a suffix.
 pub(super) fn parse_interval(text: &str, bare: i64) -> Option<i64> {
     let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
     let unit = match &text[digits.len()..] {

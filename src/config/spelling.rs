@@ -1,12 +1,11 @@
-//! Which key the operator may have meant.
+//! Suggestions for misspelled keys.
 
 use super::keys::known_keys;
 
-/// Keys that a number follows.
+/// Keys with a numeric suffix.
 const NUMBERED: &[&str] = &["server", "authProvider", "superUser", "group", "weight"];
 
-/// The known key that is nearest to an unknown one, if any is near: with another case, without its first part, or with a few letters
-/// wrong.
+/// Returns the closest known key, if `key` differs only in case, by a missing prefix or by a few letters.
 pub(super) fn nearest(key: &str) -> Option<String> {
     if let Some((family, number)) = key.rsplit_once('.')
         && !number.is_empty()
@@ -32,7 +31,7 @@ fn nearest_of<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a
     (mistakes <= mistakes_max).then_some(known)
 }
 
-/// Letters to add, to remove, to replace or to swap with their neighbor until one word is the other (optimal string alignment).
+/// Edit distance with insertions, deletions, substitutions and adjacent swaps (optimal string alignment).
 fn distance(one: &[char], other: &[char]) -> usize {
     let mut before_last = vec![0; other.len() + 1];
     let mut last: Vec<usize> = (0..=other.len()).collect();

@@ -8,9 +8,9 @@
 //!  SHA-1 over the password, "Mighty Aphrodite" and all before
 //! ```
 //!
-//! A text is a length u16 and its bytes; passwords count as UTF-16. A key is protected with a stream of SHA-1s: each of the
-//! password and the one before, the first of the password and a salt. What protects the file is the password's strength and the
-//! file's mode, not this.
+//! A text is a u16 length followed by its bytes. Passwords are encoded as UTF-16. A key is encrypted with a SHA-1
+//! keystream: each block hashes the password and the previous block, starting with a salt. This scheme is weak, so
+//! security depends on the password's strength and the file's permissions.
 
 use rustls::pki_types::CertificateDer;
 use sha1::{Digest, Sha1};
@@ -26,7 +26,7 @@ const KEY_PROTECTOR: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0
 /// Bytes of a SHA-1, and of a salt.
 const HASH_LEN: usize = 20;
 
-/// Whether these bytes begin as such a store does.
+/// Whether the bytes start with the JKS magic number.
 pub(super) fn is_one(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
@@ -69,7 +69,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
     if reader.0.is_empty() { Ok(store) } else { Err(StoreError::Malformed("trailing data after the last entry")) }
 }
 
-/// A key as PKCS#8.
+/// Decrypts a key to PKCS#8.
 fn unprotect(protected: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
     let mut parts = Der(protected).sequence()?;
     let algorithm = parts.sequence()?.expect(tag::OID)?.body;
@@ -92,7 +92,7 @@ fn unprotect(protected: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
     if Sha1::new().chain_update(secret).chain_update(&key).finalize()[..] == hash[..] {
         Ok(key)
     } else {
-        // The store's own password was right: this key has another.
+        // The store password was correct, so this key has a different password.
         Err(StoreError::Password)
     }
 }

@@ -1,7 +1,7 @@
-//! Key stores and trust stores: JKS, PKCS#12 and PEM files into keys and certificates (Apache's `FileKeyStoreLoader`s).
+//! Reads keys and certificates from JKS, PKCS#12 and PEM stores (Apache's `FileKeyStoreLoader`s).
 //!
-//! The type is the one that is named, or that of the file's name, as in Apache's server. As in Java's own loaders, a file of the
-//! type JKS may be a PKCS#12 file and the other way round: keytool has written PKCS#12 under any name since Java 9.
+//! As in Apache's server, the type is configured or derived from the file extension. As in Java's loaders, JKS and
+//! PKCS#12 are interchangeable: since Java 9, keytool writes PKCS#12 regardless of the file name.
 
 mod jks;
 mod pbe;
@@ -17,10 +17,10 @@ use thiserror::Error;
 use crate::tls::Identity;
 use crate::tls::der::DerError;
 
-/// The longest store that is read.
+/// Maximum size of a store file.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// How a store is written.
+/// The file format of a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StoreType {
     Jks,
@@ -29,7 +29,7 @@ pub(super) enum StoreType {
 }
 
 impl StoreType {
-    /// By the name of the type, if one is named, else by the end of the file's name (`KeyStoreFileType`).
+    /// Uses the configured type name, or else the file extension (`KeyStoreFileType`).
     pub(super) fn of(name: Option<&str>, path: &str) -> Result<Self, String> {
         match name.filter(|name| !name.is_empty()) {
             Some(name) => match name.to_ascii_uppercase().as_str() {
@@ -81,7 +81,7 @@ pub(super) enum Purpose {
 pub(super) struct Store {
     /// Empty if it was read for trust.
     pub(super) keys: Vec<Identity>,
-    /// Those that are trusted: certificates that stand alone, and the first of each key's (Java's `TrustStoreUtil`).
+    /// Standalone certificates, and the first certificate in each key's chain (Java's `TrustStoreUtil`).
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
@@ -96,7 +96,6 @@ impl Store {
     }
 }
 
-/// Reads a store.
 pub(super) fn read(path: &Path, kind: StoreType, password: &str, purpose: Purpose) -> Result<Store, StoreError> {
     decode(&bytes(path)?, kind, password, purpose)
 }

@@ -1,5 +1,5 @@
-//! Encryption by a password: PBES2 (RFC 8018) and the schemes of PKCS#12 (RFC 7292, appendix B and C), as far as keytool and
-//! openssl write them, the old ones included.
+//! Password-based encryption: PBES2 (RFC 8018) and the PKCS#12 schemes (RFC 7292, appendices B and C). Covers the
+//! variants that keytool and OpenSSL write, including legacy ones.
 
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::{BlockDecryptMut, KeyIvInit};
@@ -10,7 +10,7 @@ use sha2::{Sha224, Sha256, Sha384, Sha512};
 use super::StoreError;
 use crate::tls::der::{Der, DerError, oid_text, tag};
 
-/// More rounds than this would take a start's patience: a hundred times what keytool does.
+/// More iterations would delay startup too much. The limit is a hundred times the count that keytool uses.
 const ROUNDS_MAX: u32 = 10_000_000;
 
 const PBES2: &str = "1.2.840.113549.1.5.13";
@@ -29,7 +29,7 @@ pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Re
     let cipher = match name.as_str() {
         "1.2.840.113549.1.12.1.3" => Cipher::TripleDes,
         "1.2.840.113549.1.12.1.4" => {
-            // Two keys: the first comes again as the third.
+            // Two-key Triple DES reuses the first key as the third.
             let mut key = derive(KEY, 16);
             key.extend_from_within(..8);
             return Cipher::TripleDes.decrypt(&key, &derive(IV, 8), data);
@@ -58,7 +58,7 @@ fn pbes2(mut parameters: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>
     let salt = pbkdf2.expect(tag::OCTET_STRING)?.body;
     let rounds = rounds(&mut pbkdf2)?;
     if pbkdf2.peek() == Some(tag::INTEGER) {
-        // The length of the key, which the cipher gives as well.
+        // Skip the key length, which the cipher implies.
         pbkdf2.small()?;
     }
     let prf = match pbkdf2.optional(tag::SEQUENCE)? {
@@ -107,7 +107,7 @@ impl Cipher {
         }
     }
 
-    /// A wrong password shows in the padding, nearly always: what comes out is not trusted to be right.
+    /// A wrong password nearly always causes invalid padding, but the caller must still validate the result.
     fn decrypt(self, key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
         fn cbc<C: KeyIvInit + BlockDecryptMut>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
             let cipher = C::new_from_slices(key, iv).map_err(|_| StoreError::Malformed("wrong IV length"))?;
@@ -134,12 +134,12 @@ const KEY: u8 = 1;
 const IV: u8 = 2;
 const MAC: u8 = 3;
 
-/// A password as PKCS#12 counts it: UTF-16 with a zero behind it.
+/// Encodes a password for PKCS#12: zero-terminated UTF-16.
 fn bmp(password: &str) -> Vec<u8> {
     password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect()
 }
 
-/// RFC 7292, B.2, with a hash of blocks of `block` bytes.
+/// Key derivation of RFC 7292, B.2. `block` is the hash's block size in bytes.
 fn derive<D: Digest>(password: &[u8], salt: &[u8], rounds: u32, purpose: u8, len: usize, block: usize) -> Vec<u8> {
     let fill =
         |text: &[u8]| -> Vec<u8> { text.iter().copied().cycle().take(text.len().div_ceil(block) * block).collect() };
@@ -156,7 +156,7 @@ fn derive<D: Digest>(password: &[u8], salt: &[u8], rounds: u32, purpose: u8, len
             derived.truncate(len);
             return derived;
         }
-        // Each block of the input grows by the hash, repeated to a block, and one.
+        // Add the hash, repeated to the block size, plus one to each input block.
         for chunk in input.chunks_mut(block) {
             let mut carry = 1;
             for (at, byte) in chunk.iter_mut().enumerate().rev() {
@@ -168,7 +168,7 @@ fn derive<D: Digest>(password: &[u8], salt: &[u8], rounds: u32, purpose: u8, len
     }
 }
 
-/// Whether `mac` protects `content` (a PKCS#12 file's MacData, its items).
+/// Verifies `content` against `mac`, the items of a PKCS#12 MacData.
 pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Result<(), StoreError> {
     let mut digest = mac.sequence()?;
     let algorithm = oid_text(digest.sequence()?.expect(tag::OID)?.body);
@@ -177,7 +177,7 @@ pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Res
     let rounds = if mac.is_empty() { 1 } else { rounds(&mut mac)? };
     let mut passwords = vec![bmp(password)];
     if password.is_empty() {
-        // Some write "no password" as no bytes at all.
+        // Some tools encode an empty password without the terminator.
         passwords.push(Vec::new());
     }
     for password in passwords {
@@ -203,7 +203,7 @@ pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Res
     Err(StoreError::Password)
 }
 
-/// An EncryptedPrivateKeyInfo as PKCS#8.
+/// Decrypts an EncryptedPrivateKeyInfo to PKCS#8.
 pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     let mut parts = Der(encrypted).sequence()?;
     let algorithm = parts.sequence()?;

@@ -17,7 +17,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
                 certificates.push(CertificateDer::from(bytes))
             }
-            // The first one counts.
+            // Only the first key is used.
             _ if purpose == Purpose::Trust || key.is_some() => {}
             "PRIVATE KEY" => key = Some(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(bytes))),
             "ENCRYPTED PRIVATE KEY" => {
@@ -48,7 +48,7 @@ fn sections(text: &str) -> impl Iterator<Item = Result<(&str, Vec<u8>), StoreErr
             return Some(Err(StoreError::Malformed("missing END line")));
         };
         rest = after;
-        // A key that is encrypted in the manner before PKCS#8 has header lines, with a colon.
+        // Keys with legacy encryption (before PKCS#8) have header lines, which contain a colon.
         if body.contains(':') {
             return Some(Err(StoreError::Cipher(
                 "OpenSSL's legacy format (convert it to PKCS#8: openssl pkcs8 -topk8)".to_owned(),

@@ -1,4 +1,4 @@
-//! PKCS#12 files (RFC 7292), with what Java adds: the attribute that makes a certificate a trusted one.
+//! PKCS#12 files (RFC 7292), including Java's attribute that marks a certificate as trusted.
 
 use rustls::pki_types::CertificateDer;
 
@@ -13,10 +13,10 @@ const SHROUDED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
 const X509_CERTIFICATE: &str = "1.2.840.113549.1.9.22.1";
 const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
-/// Oracle's: for what a certificate is trusted.
+/// Oracle's attribute for the purposes for which a certificate is trusted.
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
 
-/// The bags of a file, apart.
+/// The bags of a file, by type.
 #[derive(Default)]
 struct Bags {
     keys: Vec<KeyBag>,
@@ -41,7 +41,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
         return Err(StoreError::Malformed("unknown version"));
     }
     let safe = data_of(file.sequence()?)?;
-    // Java reads a file without it, too, which nothing but its mode protects from being changed.
+    // Java also accepts a file without a MAC. Only its permissions protect such a file from tampering.
     if let Some(mac) = file.optional(tag::SEQUENCE)? {
         pbe::check_mac(mac.items(), password, safe)?;
     }
@@ -67,7 +67,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
     Ok(bags.into_store())
 }
 
-/// What a ContentInfo of plain data holds.
+/// The payload of an unencrypted ContentInfo.
 fn data_of(mut content: Der<'_>) -> Result<&[u8], StoreError> {
     if oid_text(content.expect(tag::OID)?.body) != DATA {
         return Err(StoreError::Malformed("it is signed, not protected by a password"));
@@ -116,7 +116,7 @@ impl Bags {
         Ok(())
     }
 
-    /// Each key gets the certificate of its id and those above it, as far as they are there.
+    /// Builds each key's chain from the certificate with the same id and its available issuers.
     fn into_store(mut self) -> Store {
         let mut store = Store::default();
         for key in std::mem::take(&mut self.keys) {
