@@ -1,4 +1,4 @@
-//! The program: all of it is in [`zoo_server::cli`].
+//! Entry point. The implementation is in [`zoo_server::cli`].
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! What an operator can do about a server that does not start.
+//! Advice for the operator when the server fails to start.
 
 use std::fmt::Display;
 use std::io;
@@ -12,11 +12,11 @@ use crate::server::node::StartError;
 use crate::storage::StorageError;
 use crate::storage::disk::DiskError;
 
-/// What is said about it, and the code to end with.
+/// Returns the message and exit code for a failed start.
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
     let (code, place, advice) = match error {
         StartError::Bind(error) => (EXIT_FAILED, None, Some(bind(error).to_owned())),
-        // These name the folder themselves.
+        // These errors already include the folder.
         StartError::Folder(error) => (EXIT_DATA, None, folder(error).map(str::to_owned)),
         StartError::Storage(error) => (EXIT_DATA, Some(folders(config)), Some(storage(error, config))),
         StartError::Executor(_) | StartError::Thread(_) => (EXIT_FAILED, None, None),
@@ -50,7 +50,7 @@ fn folder(error: &OpenError) -> Option<&'static str> {
             _ => "check that the server's user can read and write the folder, and check the kernel log (dmesg)",
         }),
         OpenError::Rotten { .. } => Some("replace the disk, or set another dataDir (and dataLogDir)"),
-        // What to do is part of what they say.
+        // These errors already include advice.
         OpenError::Uring(_) | OpenError::Misplaced { .. } => None,
     }
 }

@@ -278,7 +278,7 @@ pub(super) fn parse_setting(text: &str) -> Result<(String, String), String> {
 }
 
 impl RunArgs {
-    /// The source of the configuration that the words name.
+    /// The configuration source that the positional arguments select.
     pub(super) fn source(&self) -> Result<crate::config::Source, String> {
         use crate::config::Source;
         let number = |word: &String, what: &str| {

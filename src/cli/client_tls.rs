@@ -42,12 +42,12 @@ pub(super) struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// What the client needs for TLS; `None`: it connects without.
+    /// Builds the TLS connector, or returns `None` for plaintext.
     ///
     /// # Errors
     /// Says what is wrong with the settings or their files.
     pub(super) fn connector(&self) -> Result<Option<Connector>, String> {
-        // What zkCli.sh passes on to Java.
+        // zkCli.sh passes these variables to Java.
         let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].map(|name| std::env::var(name).unwrap_or_default()).join(" ");
         let settings = self.settings();
         let source =

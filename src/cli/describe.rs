@@ -1,4 +1,4 @@
-//! Transactions, lists and stats in words and in JSON.
+//! Formats transactions, ACLs and stats as text and as JSON.
 
 use std::fmt::Write;
 
@@ -18,7 +18,7 @@ pub(super) enum Data {
     Whole,
 }
 
-/// One line: when, who, what.
+/// Formats a record with its time, session and operation.
 pub(super) fn record_text(record: &TxnRecord<'_>, data: Data) -> String {
     let header = &record.header;
     let mut text = format!(
@@ -86,7 +86,7 @@ pub(super) fn data_text(bytes: Option<&[u8]>, data: Data) -> String {
     }
 }
 
-/// As zkCli writes it: `scheme:id:perms`, commas between.
+/// Formats an ACL as zkCli does: comma-separated `scheme:id:perms`.
 pub(super) fn acl_text(list: &AclList<'_>) -> String {
     if list.is_empty() {
         return "none".to_owned();
@@ -163,7 +163,7 @@ fn txn_json(txn: &Txn<'_>, data: Data) -> Value {
     }
 }
 
-/// Adds the length of data, null for null data, and data itself if it is wanted.
+/// Adds the data length (null for null data), and the data itself if requested.
 pub(super) fn put_data(value: &mut Value, bytes: Option<&[u8]>, data: Data) {
     value["data_len"] = json!(bytes.map(<[u8]>::len));
     if data == Data::Whole {
@@ -171,7 +171,6 @@ pub(super) fn put_data(value: &mut Value, bytes: Option<&[u8]>, data: Data) {
     }
 }
 
-/// A list as JSON.
 pub(super) fn acl_json(list: &AclList<'_>) -> Value {
     let entries = list
         .iter()
@@ -180,7 +179,6 @@ pub(super) fn acl_json(list: &AclList<'_>) -> Value {
     json!(entries)
 }
 
-/// A znode's numbers in one line.
 pub(super) fn stat_text(stat: &StatPersisted) -> String {
     format!(
         "czxid {} mzxid {} pzxid {} ctime {} mtime {} version {} cversion {} aversion {} owner 0x{:x}",
@@ -196,7 +194,6 @@ pub(super) fn stat_text(stat: &StatPersisted) -> String {
     )
 }
 
-/// A znode's numbers as JSON.
 pub(super) fn stat_json(stat: &StatPersisted) -> Value {
     json!({
         "czxid": stat.czxid.to_string(),

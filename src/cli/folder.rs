@@ -1,4 +1,4 @@
-//! The files that an inspecting command looks at.
+//! Finds the files for the `log` and `snapshot` subcommands.
 
 use std::fs;
 use std::io;
@@ -16,14 +16,13 @@ use crate::storage::snapshot::snapshot_name;
 /// A file of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LogFile {
-    /// A segment of this server's.
+    /// A segment in this server's format.
     Own(u64),
-    /// A file of an Apache server's.
+    /// A log file in Apache's format.
     Apache(String),
 }
 
 impl LogFile {
-    /// Its name.
     pub(super) fn name(&self) -> String {
         match self {
             Self::Own(sequence) => segment_name(*sequence),
@@ -31,7 +30,7 @@ impl LogFile {
         }
     }
 
-    /// Shows what is in it; whether it is sound.
+    /// Passes each item to `show`, and returns whether the file is intact.
     pub(super) fn scan(&self, disk: &mut dyn Disk, show: &mut dyn FnMut(LogItem<'_>)) -> Result<bool, StorageError> {
         match self {
             Self::Own(sequence) => dump::log_segment(disk, *sequence, show),
@@ -40,17 +39,15 @@ impl LogFile {
     }
 }
 
-/// A snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SnapshotFile {
-    /// This server's.
+    /// In this server's format.
     Own(Zxid),
-    /// An Apache server's.
+    /// In Apache's format.
     Apache(Zxid, String),
 }
 
 impl SnapshotFile {
-    /// Its name.
     pub(super) fn name(&self) -> String {
         match self {
             Self::Own(zxid) => snapshot_name(*zxid),
@@ -58,7 +55,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Shows what is in it; whether it is whole.
+    /// Passes each item to `show`, and returns whether the file is intact.
     pub(super) fn scan(
         &self,
         disk: &mut dyn Disk,
@@ -71,10 +68,10 @@ impl SnapshotFile {
     }
 }
 
-/// What an inspecting command was pointed at.
+/// The folder or file to inspect.
 pub(super) struct Target {
     pub(super) folder: PathBuf,
-    /// The one file to look at; `None`: all of its kind.
+    /// A single file, or `None` for all logs or snapshots in the folder.
     pub(super) file: Option<String>,
 }
 
@@ -88,7 +85,7 @@ impl Target {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             return Ok(Self { folder: parent.to_owned(), file: Some(name) });
         }
-        // This server's data count where both are. A start that was refused leaves an empty folder.
+        // Prefer this server's data if both exist. Skip empty folders, which a refused start leaves behind.
         let inner = [config::folder(path), path.join(APACHE_FOLDER)].into_iter().find(|inner| has_data(inner));
         Ok(Self { folder: inner.unwrap_or_else(|| path.to_owned()), file: None })
     }
@@ -131,7 +128,7 @@ fn has_data(folder: &Path) -> bool {
     names.any(|name| name.starts_with("log.") || name.starts_with("snapshot."))
 }
 
-/// Adds Apache's files, which have their zxid in hexadecimal without zeros before it; ours have 16 digits.
+/// Adds Apache's files. Their names have a hexadecimal zxid without leading zeros; ours have 16 digits.
 fn add_others<T>(all: &mut Vec<T>, others: impl Iterator<Item = T>, name: impl Fn(&T) -> String) {
     let own: Vec<_> = all.iter().map(&name).collect();
     all.extend(others.filter(|other| !own.contains(&name(other))));

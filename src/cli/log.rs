@@ -1,4 +1,4 @@
-//! `zoo-server log dump|verify`: what the log holds, and whether a server would take it.
+//! `zoo-server log dump|verify`: prints the log, or checks that a server could recover from it.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -19,7 +19,6 @@ use crate::storage::log::LogIndex;
 use crate::storage::recovery;
 use crate::wire::txn::TxnRecord;
 
-/// Runs one of the two.
 pub(super) fn run(command: &LogCommand) -> ExitCode {
     let mut out = io::BufWriter::new(io::stdout().lock());
     let result = match command {
@@ -29,12 +28,12 @@ pub(super) fn run(command: &LogCommand) -> ExitCode {
     finish(result, &mut out)
 }
 
-/// What an inspecting command ends with.
+/// Flushes the output, reports any error and returns the exit code.
 pub(super) fn finish(result: Result<bool, Problem>, out: &mut impl Write) -> ExitCode {
     let flushed = out.flush();
     match result {
         Ok(true) if flushed.is_ok() => ExitCode::SUCCESS,
-        // Whoever reads the output has had enough of it.
+        // The command found damage, or the reader closed the output.
         Ok(_) => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) => {
@@ -50,9 +49,9 @@ pub(super) fn finish(result: Result<bool, Problem>, out: &mut impl Write) -> Exi
 
 /// Why a command could not do its work.
 pub(super) enum Problem {
-    /// What it was to look at cannot be read.
+    /// The files cannot be read.
     Input(String),
-    /// What it found cannot be written.
+    /// The output cannot be written.
     Output(io::Error),
 }
 
@@ -76,7 +75,7 @@ fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let mut sound = true;
     for log in target.logs(&mut disk)? {
         let file = log.name();
-        // The walk cannot be broken off: the first failed write is kept, and nothing more is written.
+        // The scan cannot be aborted, so keep the first write error and skip further output.
         let mut written = Ok(());
         let mut decoded = true;
         let whole = log
@@ -163,7 +162,7 @@ fn item_json(file: &str, item: &LogItem<'_>, data: Data) -> Value {
     }
 }
 
-/// What a look through one segment found.
+/// The result of scanning one segment.
 #[derive(Default)]
 struct Found {
     frames: u64,
@@ -190,7 +189,7 @@ fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
             write!(out, "{}", found_text(&file, &found))?;
         }
     }
-    // Each file may be sound and the log not whole: one may be missing, or too short.
+    // The log may have gaps even if each file is intact: a file may be missing or truncated.
     if target.file.is_none() {
         let is_own = matches!(logs[0], LogFile::Own(_));
         let judged = if is_own { judge(&mut disk) } else { judge_apache(&target.folder) };
@@ -256,7 +255,7 @@ fn found_json(file: &str, found: &Found) -> Value {
     })
 }
 
-/// A log that is sound.
+/// Summary of a log that passed verification.
 struct Judged {
     records: u64,
     is_digest_checked: bool,
@@ -272,8 +271,8 @@ impl fmt::Display for Judged {
     }
 }
 
-/// Reads the whole log as recovery does, the links between its files and the marker included; then makes the tree of it and
-/// compares its digest with the one in each record.
+/// Reads the whole log as recovery does, including the links between files and the marker. Then rebuilds the tree and
+/// compares its digest with the digest in each record.
 fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
@@ -283,7 +282,7 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
         records += segment.records().count() as u64;
     }
     replay.finish(disk).map_err(|error| error.to_string())?;
-    // Snapshots may stand in another folder (dataDir), and then only a log from the beginning on makes a tree.
+    // The snapshots may be in another folder (dataDir). Rebuilding the tree then requires the log from its beginning.
     let snapshots = dump::snapshots(disk).map_err(|error| error.to_string())?;
     let is_digest_checked = from == Zxid::ZERO || snapshots.iter().any(|&zxid| zxid >= from);
     if is_digest_checked {
@@ -296,7 +295,7 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     Ok(Judged { records, is_digest_checked })
 }
 
-/// The same for a folder of Apache's, whose records have no chain: whether its newest state can be made of it.
+/// Checks that the newest state can be recovered from an Apache folder, whose records are not chained.
 fn judge_apache(folder: &Path) -> Result<Judged, String> {
     let [mut snapshots, mut logs] = [ReadOnlyFolder::new(folder), ReadOnlyFolder::new(folder)];
     let mut records = 0;

@@ -1,8 +1,8 @@
-//! Limits how many lines one place in the program logs about one address or server.
+//! Rate limit for log lines, per call site and per address or server.
 //!
-//! Any client can cause the same log line many times, for example with invalid data or wrong passwords. Without a limit, these lines could
-//! fill the disk. So each place in the program logs up to [`LINES_MAX`] lines at once, and one more after each [`PERIOD`]. Further lines
-//! are counted, and a summary at the end of the period, or of the program, gives their number.
+//! Any client can cause the same log line many times, for example with invalid data or wrong passwords. Without a
+//! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and one more per
+//! [`PERIOD`]. Further lines are counted and summarized at the end of the period or at exit.
 //!
 //! Lines are counted by the address that they name, or by the server id if they name no address. So many lines about an unknown server do not
 //! hide those about a member. The address comes first, because an unknown server can claim any id. Beyond [`SUBJECTS_MAX`], addresses and
@@ -25,30 +25,30 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// Lines that one place may log about one subject at once.
+/// Burst size per call site and subject.
 const LINES_MAX: u32 = 20;
 
-/// Addresses and servers that one place counts separately.
+/// Number of addresses and servers that a call site counts separately.
 const SUBJECTS_MAX: usize = 32;
 
-/// Between two summaries of what was not logged.
+/// Interval between summaries of suppressed lines.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Where the lines come from that are not limited.
+/// Lines with this target prefix are not limited.
 const COMMAND_LINE: &str = concat!(env!("CARGO_CRATE_NAME"), "::cli");
 
-/// See the file's page.
+/// The tracing layer that applies the rate limit.
 #[derive(Clone, Default)]
 pub(super) struct LogLimit(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     places: Mutex<Places>,
-    /// Told when there is a place again.
+    /// Notified when a call site is added.
     changed: Condvar,
 }
 
-/// The places that have logged something lately.
+/// The call sites that have logged recently.
 type Places = HashMap<Identifier, Place>;
 
 struct Place {
@@ -57,11 +57,11 @@ struct Place {
     logged: HashMap<Subject, u32>,
     /// Lines that were not logged in this period.
     dropped: u64,
-    /// What the first of these said.
+    /// The message of the first suppressed line.
     message: String,
 }
 
-/// What was not logged in a period.
+/// The lines of one call site that were suppressed in a period.
 #[derive(Debug, PartialEq, Eq)]
 struct Summary {
     level: Level,
@@ -70,7 +70,7 @@ struct Summary {
 }
 
 impl LogLimit {
-    /// A limit, and the thread that logs its summaries.
+    /// Creates the limiter and starts the thread that logs its summaries.
     pub(super) fn start() -> io::Result<Self> {
         let limit = Self::default();
         let own = limit.clone();
@@ -131,7 +131,7 @@ impl LogLimit {
         false
     }
 
-    /// Each place may log one more line about each subject.
+    /// Allows one more line per call site and subject, and returns the period's summaries.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {
@@ -171,10 +171,10 @@ impl Summary {
 /// What a line is about.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Subject {
-    /// It does not say.
+    /// The line has no address or server id.
     Any,
     Server(i64),
-    /// Of IPv6 the network: one machine can use all addresses in it.
+    /// For IPv6 this is the /64 network, because one machine can use all addresses in it.
     Address(IpAddr),
 }
 

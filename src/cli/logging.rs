@@ -1,8 +1,8 @@
-//! Structured logs, to standard error, quiet unless something is wrong.
+//! Structured logging to standard error, quiet unless something is wrong.
 //!
-//! A thread of their own writes them. Whoever reads them may be slow or stop altogether (a pipe whose reader hangs, a terminal that
-//! is held), and no executor may wait for that: what is not taken collects up to [`WAITING_BYTES_MAX`], lines beyond are dropped,
-//! and their number is said when there is room again.
+//! A dedicated thread writes the lines, so that no executor blocks on a slow reader such as a stalled pipe or a paused
+//! terminal. Up to [`WAITING_BYTES_MAX`] are buffered. Further lines are dropped, and their number is logged when the
+//! buffer drains.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -22,13 +22,13 @@ use super::log_limit::LogLimit;
 use crate::admin::iso_time;
 use crate::rt::clock;
 
-/// Bytes that may wait for whoever reads them.
+/// Maximum size of buffered output.
 const WAITING_BYTES_MAX: usize = 256 << 10;
 
-/// How long the end of the program waits for them.
+/// How long the program waits for buffered output at exit.
 const FLUSH_MAX: Duration = Duration::from_millis(200);
 
-/// Starts logging. What a bad level is answered with names it.
+/// Starts logging. The error for an invalid level includes that level.
 pub(super) fn start(args: &LogArgs) -> Result<(), String> {
     let filter = EnvFilter::builder()
         .parse(&args.log_level)
@@ -47,7 +47,7 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
     started.map_err(|error| error.to_string())
 }
 
-/// The limit of the log, if it was started.
+/// The rate limiter, once logging has started.
 static LIMIT: OnceLock<LogLimit> = OnceLock::new();
 
 /// Whether all output of a server is JSON (`--log-format json`).
@@ -58,7 +58,7 @@ pub(super) fn is_json() -> bool {
     IS_JSON.load(Ordering::Relaxed)
 }
 
-/// A line with the fields of a log line, and others.
+/// Formats a JSON line with the standard log fields and additional `fields`.
 pub(super) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -> String {
     let time = iso_time(clock::wall());
     let first = [("timestamp", time.as_str()), ("level", level), ("message", message), ("target", "zoo_server")];
@@ -68,13 +68,13 @@ pub(super) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -
     format!("{}\n", Value::Object(line))
 }
 
-/// Says something on standard error, behind what was logged before. Nobody may read it, or the disk behind it be full: then it is
-/// not said, where `eprintln!` would panic.
+/// Writes to standard error, after all earlier log lines. If the pipe is closed or the disk is full, the text is
+/// dropped; `eprintln!` would panic.
 pub(super) fn complain(text: impl Display) {
     complain_with(text, &[]);
 }
 
-/// As [`complain()`]; the fields are only told in JSON.
+/// Like [`complain()`]. The fields appear only in JSON output.
 pub(super) fn complain_with(text: impl Display, fields: &[(&str, String)]) {
     let line = if is_json() {
         let text = text.to_string();
@@ -96,7 +96,7 @@ pub(super) fn flush() {
     let _ = WAITING.changed.wait_timeout_while(waiting, FLUSH_MAX, is_busy);
 }
 
-/// What the program says, and its writer has not written yet.
+/// Output that the writer thread has not written yet.
 static WAITING: Shared = Shared {
     waiting: Mutex::new(Waiting { bytes: Vec::new(), dropped: 0, is_writing: false, has_writer: false }),
     changed: Condvar::new(),
@@ -109,11 +109,11 @@ struct Shared {
 
 struct Waiting {
     bytes: Vec<u8>,
-    /// Lines for which there was no room.
+    /// Lines dropped because the buffer was full.
     dropped: u64,
-    /// The writer has some that it has not written.
+    /// The writer thread has taken bytes and is still writing them.
     is_writing: bool,
-    /// There is one.
+    /// The writer thread has been started.
     has_writer: bool,
 }
 
@@ -135,7 +135,7 @@ impl Shared {
         }
     }
 
-    /// Writes what comes, for ever. A line that cannot be written (the reader has ended, the disk is full) is lost.
+    /// The loop of the writer thread. Lines that cannot be written (closed pipe, full disk) are lost.
     fn write_on(&self) {
         let mut bytes = Vec::new();
         loop {
@@ -157,7 +157,7 @@ impl Shared {
     }
 }
 
-/// Where the lines of the log go. Each comes in one piece.
+/// The writer for the tracing subscriber. Each `write` call carries one complete line.
 struct Line;
 
 impl Write for Line {

@@ -1,4 +1,4 @@
-//! What has to be known about this machine and this process.
+//! Information about this machine and process.
 
 use std::fs;
 use std::io::{self, Read};
@@ -7,7 +7,7 @@ use crate::admin::status::EnvironmentStatus;
 use crate::config::{Machine, parse_core_list};
 use crate::rt::interrupts;
 
-/// The cores that this process may use. Where the kernel does not tell, they are numbered from 0.
+/// The cores that this process may use. If the kernel does not list them, they are numbered from 0.
 pub(super) fn machine() -> Machine {
     let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut cores = fs::read_to_string("/proc/self/status")
@@ -17,7 +17,7 @@ pub(super) fn machine() -> Machine {
             parse_core_list(list.trim())
         })
         .unwrap_or_else(|| (0..count).collect());
-    // A control group may grant the time of fewer cores than it allows to run on.
+    // A cgroup's CPU quota may cover fewer cores than the affinity mask allows.
     cores.truncate(count);
     Machine { cores, core_of_disk: interrupts::core_of_disk }
 }
@@ -25,7 +25,7 @@ pub(super) fn machine() -> Machine {
 /// For `envi`.
 pub(super) fn environment() -> EnvironmentStatus {
     let (user_name, user_home, user_dir) = crate::rt::process::user();
-    // Java's names of the processors.
+    // Use Java's architecture names.
     let arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         other => other,
@@ -41,7 +41,7 @@ pub(super) fn environment() -> EnvironmentStatus {
     }
 }
 
-/// A number that nobody can guess.
+/// An unpredictable random number.
 pub(super) fn random() -> io::Result<u64> {
     let mut bytes = [0; 8];
     fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;

@@ -1,4 +1,4 @@
-//! The operator's words: the command line and what it starts.
+//! Command-line interface: argument parsing and subcommands.
 
 mod advice;
 mod args;
@@ -25,12 +25,12 @@ use logging::complain;
 
 /// The server failed while it ran, or a command found something wrong.
 const EXIT_FAILED: u8 = 1;
-/// The command line or the configuration is wrong (as Apache's server says it).
+/// Invalid command line or configuration. Apache's server uses the same code.
 const EXIT_CONFIG: u8 = 2;
-/// The data folder cannot be used (as Apache's server says it).
+/// The data folder cannot be used. Apache's server uses the same code.
 const EXIT_DATA: u8 = 3;
 
-/// The whole program.
+/// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
     if let Err(problem) = logging::start(&cli.log) {

@@ -1,4 +1,4 @@
-//! `zoo-server run`: from the command line to a server that serves, and to its end.
+//! `zoo-server run`: server startup and shutdown.
 
 use std::backtrace::Backtrace;
 use std::fmt::{Display, Write as _};
@@ -23,11 +23,10 @@ use crate::rt::{clock, limits};
 use crate::server::node::Server;
 use crate::server::options::Options;
 
-/// The variable that makes the disk fail on purpose, for tests of whole processes: `write:N`, `sync:N`, `full:N` or
-/// `panic:N`.
+/// Injects disk faults for tests of whole processes: `write:N`, `sync:N`, `full:N` or `panic:N`.
 const FAULT_VARIABLE: &str = "ZOO_FAULT";
 
-/// Serves until it is told to end.
+/// Runs the server until it is stopped or fails.
 pub(super) fn run(args: &RunArgs) -> ExitCode {
     end_with_any_panic();
     match start(args) {
@@ -40,8 +39,8 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     }
 }
 
-/// A panic on any thread ends the process: a server that has lost a shard would take connections and answer nobody. What
-/// was acknowledged is on the disk already.
+/// Makes a panic on any thread exit the process. A server that has lost a shard would accept connections and never
+/// respond. Acknowledged writes are already on disk.
 fn end_with_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = thread::current();
@@ -56,9 +55,9 @@ fn end_with_any_panic() {
     }));
 }
 
-/// Why a start failed, and the code to end with.
+/// A startup error and its exit code.
 pub(super) struct Failure {
-    /// Makes sense alone.
+    /// Must make sense without the other fields.
     problem: String,
     place: Option<String>,
     advice: Option<String>,
@@ -71,7 +70,7 @@ impl Failure {
         Self { problem: problem.to_string(), place, advice: advice.map(str::to_owned), code }
     }
 
-    /// The problem, and on lines of their own, where and what to do.
+    /// Formats the problem, the location and the advice on separate lines.
     fn text(&self) -> String {
         let mut text = format!("zoo-server: {}", self.problem);
         if let Some(place) = &self.place {
@@ -107,7 +106,7 @@ impl From<ConfigError> for Failure {
     }
 }
 
-/// The server, and what it says when it is ready. `None` if the configuration was only to be checked.
+/// Returns the running server and its banner, or `None` with `--check`.
 fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
     let config = load(&source, &args.settings)?;
@@ -127,7 +126,7 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
     let mut options = server_options(&config)?;
-    // Behind the look for the log: without it, this server's data would seem old.
+    // This must follow the check for a missing log. Without its log, this server's data would appear outdated.
     takeover::before_start(&config, &options)?;
     if let Some(quorum) = &config.quorum {
         config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
@@ -148,7 +147,7 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     Ok(Some((server, banner)))
 }
 
-/// Reads a configuration, with what the environment says.
+/// Loads the configuration, including JVM flags from the environment.
 pub(super) fn load(source: &Source, settings: &[(String, String)]) -> Result<Config, ConfigError> {
     let text = |text: std::ffi::OsString| text.into_string().ok();
     let environment = std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect();
@@ -214,8 +213,8 @@ fn fault() -> Result<Option<Fault>, Failure> {
     }
 }
 
-/// Ends with the server: at the first signal in order, at the second at once. Only a terminal that goes asks twice without
-/// meaning it.
+/// Waits until the server stops. The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP
+/// does not count as a second signal, because a closing terminal can send it twice.
 fn serve(server: Server, banner: &str) -> ExitCode {
     let stop = server.stopper();
     let asked = AtomicBool::new(false);
@@ -224,7 +223,7 @@ fn serve(server: Server, banner: &str) -> ExitCode {
             if signal == Signal::HangUp {
                 return;
             }
-            // Whatever was acknowledged is on the disk already.
+            // Acknowledged writes are already on disk.
             logging::flush();
             std::process::exit(i32::from(EXIT_FAILED));
         }
@@ -238,7 +237,8 @@ fn serve(server: Server, banner: &str) -> ExitCode {
             return ExitCode::from(EXIT_FAILED);
         }
     };
-    // Only now: whoever has read it may ask for the end, which has to be an orderly one.
+    // Print the banner after the signal handlers are installed. A signal sent in response to it must cause a clean
+    // shutdown.
     say(banner);
     match server.wait() {
         Ok(()) => ExitCode::SUCCESS,
@@ -249,13 +249,13 @@ fn serve(server: Server, banner: &str) -> ExitCode {
     }
 }
 
-/// Writes to standard output. That nobody reads it is no reason not to serve.
+/// Writes to standard output. Errors are ignored, because a closed output must not stop the server.
 pub(super) fn say(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Where it listens, where its data is, and how to reach it.
+/// The startup message: listen address, data folder and a command to connect.
 fn banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>, is_direct: bool) -> String {
     let reach = if address.ip().is_unspecified() {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())
@@ -274,7 +274,7 @@ fn banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>, is_d
         Some(secure) if secure == address => format!("{} with TLS", place(secure)),
         Some(secure) => format!("{}; with TLS {}", place(address), place(secure)),
     };
-    // Whose files these are, the server cannot know.
+    // The file names are placeholders, because the server cannot know the client's files.
     let tls = if secure == Some(address) { "--cacert CA.pem --cert CLIENT.pem " } else { "" };
     let cached = if is_direct { "" } else { " (through the page cache: the file system refuses O_DIRECT)" };
     format!(
@@ -288,7 +288,7 @@ fn banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>, is_d
     )
 }
 
-/// The same for programs.
+/// The startup message for `--log-format json`.
 fn json_banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>) -> String {
     let mut fields = vec![
         ("version", VERSION.to_owned()),
@@ -308,7 +308,7 @@ pub(super) fn folders(config: &Config) -> String {
     format!("{}, log in {}", data.display(), log.display())
 }
 
-/// Which server of how many.
+/// This server's id and the size of the ensemble.
 fn ensemble(config: &Config) -> Option<String> {
     let quorum = config.quorum.as_ref()?;
     let (voters, all) = (quorum.ensemble.participants().count(), quorum.ensemble.members.len());
@@ -327,7 +327,7 @@ fn cores(config: &Config) -> String {
     format!("{both}, shards {}", shards.join(" "))
 }
 
-/// What `--check` says of a good configuration.
+/// The output of `--check` for a valid configuration.
 fn check_text(config: &Config) -> String {
     let session = &config.session;
     let ensemble = ensemble(config).map(|ensemble| format!("ensemble    {ensemble}\n  ")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `zoo-server snapshot dump|verify`: what a snapshot holds, and whether it is whole.
+//! `zoo-server snapshot dump|verify`: prints a snapshot, or checks that snapshots are intact.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -15,10 +15,9 @@ use crate::storage::image::ImageRecord;
 use crate::storage::snapshot::SnapshotInfo;
 use crate::wire::session_key::SessionKey;
 
-/// The list number of znodes that anybody may do anything with, which is not written out.
+/// The number of the open ACL, which snapshots do not store.
 const OPEN_LIST: u32 = u32::MAX;
 
-/// Runs one of the two.
 pub(super) fn run(command: &SnapshotCommand) -> ExitCode {
     let mut out = io::BufWriter::new(io::stdout().lock());
     let result = match command {
@@ -32,7 +31,7 @@ pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool
     let target = Target::new(&args.inspect.path)?;
     let mut disk = ReadOnlyFolder::new(&target.folder);
     let data = if args.data { Data::Whole } else { Data::Length };
-    // Snapshots are copies of one tree: without a name, the newest is meant.
+    // All snapshots are versions of the same tree, so dump only the newest unless a file is given.
     let snapshots = target.snapshots(&mut disk)?;
     let snapshot = snapshots.last().expect("there is at least one");
     let file = snapshot.name();

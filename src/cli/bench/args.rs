@@ -1,4 +1,4 @@
-//! The words of `zoo-server bench`.
+//! Command-line options of `zoo-server bench`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(crate) struct BenchArgs {
     #[command(flatten)]
     pub(super) load: Option<LoadArgs>,
 
-    // Not among those of the load: clap takes an optional group that contains another group as absent.
+    // Not part of `LoadArgs`, because clap treats an optional group that contains another group as absent.
     #[command(flatten)]
     pub(super) tls: TlsArgs,
 }
@@ -113,12 +113,12 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    /// Its name as it is written.
+    /// The name on the command line.
     pub(super) fn name(self) -> String {
         self.to_possible_value().expect("every workload has a name").get_name().to_owned()
     }
 
-    /// What counts as an operation.
+    /// The operations that count toward throughput.
     pub(super) const fn headline(self) -> &'static [Op] {
         match self {
             Self::Get => &[Op::Get],
@@ -136,12 +136,12 @@ impl Workload {
         }
     }
 
-    /// Whether it works on the keys.
+    /// Whether the keys must exist before the run.
     pub(super) const fn wants_keys(self) -> bool {
         matches!(self, Self::Get | Self::Set | Self::Exists | Self::Children | Self::Mix | Self::Multi | Self::Watch)
     }
 
-    /// Whether it makes znodes of its own below a parent for each connection.
+    /// Whether the workload creates znodes below a separate parent per connection.
     pub(super) const fn wants_parents(self) -> bool {
         matches!(self, Self::Create | Self::Ephemeral | Self::Session)
     }
@@ -252,12 +252,12 @@ pub(super) struct LoadArgs {
 }
 
 impl LoadArgs {
-    /// What the run is called.
+    /// The name of the run in reports.
     pub(super) fn label(&self) -> String {
         self.name.clone().unwrap_or_else(|| self.workload.name())
     }
 
-    /// Connections in all.
+    /// Total number of connections.
     pub(super) const fn connections(&self) -> u32 {
         match self.workload {
             Workload::Watch => self.watchers + 1,
@@ -265,7 +265,7 @@ impl LoadArgs {
         }
     }
 
-    /// Znodes that are there for the workload.
+    /// Number of znodes to prepare.
     pub(super) const fn key_count(&self) -> u32 {
         match self.workload {
             Workload::Watch => 1,
@@ -280,7 +280,7 @@ impl LoadArgs {
         }
     }
 
-    /// All of them, for the record.
+    /// The options for the result file.
     pub(super) fn to_json(&self) -> Value {
         json!({
             "hosts": self.hosts,

@@ -1,4 +1,4 @@
-//! Sessions that come and go: lives of sessions with an ephemeral znode, and the connect storm.
+//! Session churn workloads: short sessions with an ephemeral znode, and the connect storm.
 
 use super::args::Workload;
 use super::connection::{Connection, Op, Slot};
@@ -8,12 +8,12 @@ use super::template::{NUMBER_MAX, Template};
 use super::worker::{After, Work};
 use crate::wire::op::OpCode;
 
-/// What a life has come to.
+/// Steps of a session's lifecycle.
 const OPENED: u32 = 0;
 const CREATED: u32 = 1;
 const CLOSED: u32 = 2;
 
-/// One thread's share.
+/// One thread's share of the workload.
 #[derive(Debug)]
 pub(super) struct Churn {
     with_ephemeral: bool,
@@ -40,7 +40,7 @@ impl Work for Churn {
     }
 
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool {
-        // One after the other, as a client that waits for each answer.
+        // Send one request at a time, like a synchronous client.
         if connection.outstanding() > 0 || connection.step == CLOSED {
             return false;
         }

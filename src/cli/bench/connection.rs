@@ -1,4 +1,4 @@
-//! One connection: its socket, the session on it, and the requests that wait for their answers.
+//! One connection: its socket, session and outstanding requests.
 
 use std::io::{self, ErrorKind, Write};
 
@@ -10,13 +10,13 @@ use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::{Reader, put_frame};
 use crate::wire::op::OpCode;
 
-/// Session timeout that is asked for.
+/// The requested session timeout.
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
-/// Bytes that one batch of requests may have before it is written; what follows goes into the next.
+/// A batch is written when it reaches this size. Further requests go into the next batch.
 const BATCH_LEN_MAX: usize = 256 << 10;
 
-/// What is measured apart.
+/// Operations that are measured separately.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub(super) enum Op {
@@ -38,9 +38,9 @@ pub(super) enum Op {
     Connect,
     /// closeSession.
     Close,
-    /// A whole life of a session: connect, create an ephemeral znode, close.
+    /// A session's lifecycle: connect, create an ephemeral znode, close.
     Session,
-    /// getData that leaves a watch.
+    /// getData that sets a watch.
     Watch,
     /// From the write of a setData to a watcher's event.
     Event,
@@ -80,44 +80,43 @@ impl Op {
     }
 }
 
-/// A request that waits for its answer.
+/// An outstanding request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
-    /// From when its latency counts, in nanoseconds of the run.
+    /// Start of the latency measurement, in nanoseconds since the run began.
     pub(super) since: u64,
-    /// Whatever its work wants to know of it: the key, mostly.
+    /// A value for the workload's use, usually the key.
     pub(super) key: u32,
     pub(super) op: Op,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// No socket; one is made from this instant on.
+    /// No socket. The next attempt to connect is due at `retry_at`.
     Down { retry_at: u64 },
     /// The socket is being connected.
     Connecting,
-    /// The session is asked for.
+    /// Waiting for the connect response.
     Opening,
     /// Requests may be made.
     Open,
 }
 
-/// See the file's page.
 #[derive(Debug)]
 pub(super) struct Connection {
     /// Its number among all connections of the run.
     pub(super) number: u32,
     pub(super) state: State,
     pub(super) stream: Option<Socket>,
-    /// Which of the hosts; goes on to the next when one fails.
+    /// Index of the host. Advances to the next host on failure.
     pub(super) host: usize,
-    /// The beginning of a frame whose end has not come.
+    /// The start of an incomplete frame.
     pub(super) input: Vec<u8>,
     output: Vec<u8>,
     written: usize,
-    /// A ring: `sent` and `answered` count requests, and their low bits are places in it.
+    /// A ring buffer, indexed by the low bits of the request counters `sent` and `answered`.
     slots: Box<[Slot]>,
-    /// How many of them may be taken.
+    /// Maximum number of slots in use.
     outstanding_max: u64,
     sent: u64,
     answered: u64,
@@ -129,14 +128,14 @@ pub(super) struct Connection {
     pub(super) timeout_ms: u32,
     /// When something was last written.
     pub(super) written_at: u64,
-    /// From when the latency of opening it counts.
+    /// Start of the connect latency measurement.
     pub(super) open_since: u64,
-    /// With a fixed rate: requests that are due and not yet made, and how many were made.
+    /// At a fixed rate: the numbers of requests that are due but unsent, and that were sent.
     pub(super) owed: u64,
     pub(super) made: u64,
-    /// A number for the work's own use, such as the next znode to create.
+    /// A counter for the workload's use, such as the next znode to create.
     pub(super) counter: u32,
-    /// The same, for what is behind it.
+    /// The workload's current step on this connection.
     pub(super) step: u32,
 }
 
@@ -179,7 +178,7 @@ impl Connection {
         self.outstanding() < self.outstanding_max && self.output.len() < BATCH_LEN_MAX
     }
 
-    /// Lets so many requests be outstanding from now on.
+    /// Sets the maximum number of outstanding requests.
     pub(super) fn limit(&mut self, outstanding: usize) {
         assert!(outstanding > 0 && outstanding <= self.slots.len(), "the slots were made for the most that is needed");
         self.outstanding_max = outstanding as u64;
@@ -221,7 +220,7 @@ impl Connection {
         put_frame(&mut self.output, |out| RequestHeader { xid: Xid::PING, op: OpCode::PING }.encode(out));
     }
 
-    /// The request that an answer with this xid is to; `None` if it is not the one whose turn it is.
+    /// Completes the oldest outstanding request. Returns `None` if `xid` does not match it.
     pub(super) fn answer(&mut self, xid: i32) -> Option<Slot> {
         let expected = next_xid(self.xid_answered);
         if xid != expected || self.outstanding() == 0 {
@@ -233,7 +232,7 @@ impl Connection {
         Some(self.slots[place])
     }
 
-    /// Asks for the session: a new one, or the one it had.
+    /// Queues a connect request that opens a session or resumes the previous one.
     pub(super) fn ask_for_session(&mut self) {
         self.state = State::Opening;
         put_frame(&mut self.output, |out| {
@@ -249,7 +248,7 @@ impl Connection {
         });
     }
 
-    /// Takes the answer to that; false if the session that it had is gone.
+    /// Handles the connect response. Returns false if the previous session has expired.
     pub(super) fn session_granted(&mut self, frame: &[u8]) -> Result<bool, &'static str> {
         let response = ConnectResponse::decode(&mut Reader::new(frame)).map_err(|_| "malformed connect response")?;
         if response.timeout_ms <= 0 {
@@ -263,13 +262,13 @@ impl Connection {
         Ok(true)
     }
 
-    /// The next session is a new one.
+    /// Makes the next connect request open a new session.
     pub(super) const fn forget_session(&mut self) {
         self.session = SessionId::NONE;
         self.password = [0; PASSWORD_LEN];
     }
 
-    /// Closes the socket and forgets what was on its way; how many requests that were.
+    /// Closes the socket, discards the outstanding requests and returns their number.
     pub(super) fn drop_stream(&mut self, retry_at: u64) -> u64 {
         let lost = self.outstanding();
         self.stream = None;
@@ -287,7 +286,7 @@ impl Connection {
         !self.output.is_empty() || self.stream.as_ref().is_some_and(Socket::has_output)
     }
 
-    /// Writes what the socket takes; how many bytes.
+    /// Writes as much as the socket accepts, and returns the number of bytes.
     pub(super) fn flush(&mut self, now: u64) -> io::Result<usize> {
         let Some(stream) = &mut self.stream else {
             return Ok(0);
@@ -314,7 +313,7 @@ impl Connection {
     }
 }
 
-/// The one after it; negative ones are reserved.
+/// Wraps around to 1, because negative xids are reserved.
 const fn next_xid(xid: i32) -> i32 {
     match xid.checked_add(1) {
         Some(next) => next,

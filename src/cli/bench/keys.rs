@@ -1,4 +1,4 @@
-//! Which znode comes next: seeded chance, and the distributions of keys.
+//! Key selection: a seeded random generator and the key distributions.
 
 /// How keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -28,12 +28,12 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Below `bound`, evenly enough: the product's high half (Lemire).
+    /// A nearly uniform number below `bound`, from the high half of a product (Lemire).
     pub(super) const fn below(&mut self, bound: u32) -> u32 {
         (((self.next() >> 32) * bound as u64) >> 32) as u32
     }
 
-    /// From 0 up to 1.
+    /// A number from 0 (inclusive) to 1 (exclusive).
     fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
@@ -51,7 +51,7 @@ pub(super) struct Keys {
 enum Kind {
     Uniform,
     Zipfian(Zipf),
-    /// The next key, and how far it is to the one after it: threads share the keys out among them.
+    /// The next key and the stride. The stride partitions the keys among the threads.
     Sequential {
         next: u32,
         step: u32,
@@ -74,7 +74,6 @@ impl Keys {
         }
     }
 
-    /// The next key.
     pub(super) fn next(&mut self) -> u32 {
         match &mut self.kind {
             Kind::Uniform => self.random.below(self.count),
@@ -87,7 +86,7 @@ impl Keys {
         }
     }
 
-    /// True so many times in a hundred.
+    /// Returns true with a probability of `percent` in 100.
     pub(super) fn percent(&mut self, percent: u32) -> bool {
         self.random.below(100) < percent
     }

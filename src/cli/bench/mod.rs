@@ -2,24 +2,24 @@
 //!
 //! ```text
 //!   args ─▶ runner ─▶ setup: sessions, znodes
-//!                  ─▶ a worker a thread: poller, connections ◀─▶ servers
-//!                  │     asks what its work says (requests ...), when its plan says; checks every answer
-//!                  │     counts and times in a recorder; tells each second ─▶ progress
+//!                  ─▶ one worker per thread: poller, connections ◀─▶ servers
+//!                  │     sends the workload's requests on the plan's schedule; checks every response
+//!                  │     records counts and latencies; reports each second ─▶ progress
 //!                  ─▶ outcome: table, JSON, percentile files ─▶ report
 //! ```
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | [`worker`] | the loop of a thread; closed loop and fixed rate |
-//! | [`connection`], [`socket`] | a socket with TLS or without, its session, what waits for an answer |
-//! | [`requests`], [`churn`], [`watch`], [`setup`] | what is asked, and what the answer has to be |
-//! | [`template`], [`keys`] | requests encoded once; which key comes next |
-//! | [`record`], [`progress`], [`outcome`] | what is counted, shown, and kept |
-//! | [`report`] | runs side by side on a page |
-//! | [`stages`] | what servers tell of the time in their stages |
+//! | [`worker`] | event loop of a thread; closed loop and fixed rate |
+//! | [`connection`], [`socket`] | plain or TLS socket, session, outstanding requests |
+//! | [`requests`], [`churn`], [`watch`], [`setup`] | requests and checks of their responses |
+//! | [`template`], [`keys`] | pre-encoded requests; key selection |
+//! | [`record`], [`progress`], [`outcome`] | measurements, progress display, results |
+//! | [`report`] | HTML comparison of runs |
+//! | [`stages`] | stage latencies reported by the servers |
 //!
-//! It must not be the bottleneck: per request there is no allocation, no formatting and no system call, only a copied template
-//! with its numbers filled in and a slot in a ring; per batch there is one read, one write and one look at the clock.
+//! The generator must not be the bottleneck. A request needs no allocation, formatting or system call: it copies a
+//! template, fills in numbers and takes a ring slot. A batch costs one read, one write and one clock reading.
 
 mod args;
 mod churn;
@@ -42,7 +42,7 @@ use std::process::ExitCode;
 
 pub(super) use args::BenchArgs;
 
-/// Errors or wrong answers were counted, or the run could not be made.
+/// There were errors or wrong answers, or the run failed.
 const EXIT_BAD: u8 = 1;
 /// The command line is wrong.
 const EXIT_USAGE: u8 = 2;

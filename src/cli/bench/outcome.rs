@@ -1,4 +1,4 @@
-//! What came of a run: as a table for people, as JSON, as percentile files.
+//! The result of a run, as a table, as JSON and as percentile files.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use super::stages::{self, Told};
 /// The format of the JSON.
 pub(super) const FORMAT: &str = "zoo-bench-1";
 
-/// Steps of a percentile plot between one half of what remains and the next, as HdrHistogram's own files have them.
+/// Percentile steps per halving of the distance to 100 %, as in HdrHistogram's own files.
 const TICKS_PER_HALF: u32 = 5;
 
 /// One second of the measured time.
@@ -28,7 +28,6 @@ pub(super) struct Moment {
     pub(super) max_us: f64,
 }
 
-/// See the file's page.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) name: String,
@@ -37,11 +36,11 @@ pub(super) struct Outcome {
     pub(super) servers: Vec<String>,
     /// Seconds since 1970.
     pub(super) started: u64,
-    /// Measured.
+    /// Duration of the measurement.
     pub(super) seconds: f64,
     pub(super) operations: u64,
     pub(super) all: Histogram<u64>,
-    /// How many kinds of operations are in it.
+    /// Number of operation types in `all`.
     pub(super) headline_count: usize,
     pub(super) by_operation: BTreeMap<Op, Histogram<u64>>,
     pub(super) timeline: Vec<Moment>,
@@ -49,9 +48,9 @@ pub(super) struct Outcome {
     pub(super) lateness: Option<Histogram<u64>>,
     pub(super) sent_bytes: u64,
     pub(super) received_bytes: u64,
-    /// Processor time of this tool in the measured time and its warm-up, as a share of one core.
+    /// CPU time of the generator during warm-up and measurement, as a fraction of one core.
     pub(super) generator_cores: f64,
-    /// What the servers tell of their stages; empty if they were not asked.
+    /// Stage latencies from the servers; empty if not requested.
     pub(super) stages: Vec<Told>,
 }
 
@@ -128,7 +127,6 @@ impl Outcome {
         })
     }
 
-    /// For people.
     pub(super) fn to_table(&self) -> String {
         let mut text = String::new();
         let out = &mut text;

@@ -1,4 +1,4 @@
-//! The line that shows how it goes, and the picture of each second that it is made of.
+//! The progress line, and the per-second statistics that it shows.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -11,10 +11,10 @@ use hdrhistogram::Histogram;
 use super::outcome::{Moment, grouped, time, us};
 use super::record::{Second, histogram};
 
-/// How often something is said where no terminal shows a line that changes.
+/// Interval between progress lines when standard error is not a terminal.
 const LOG_PERIOD: Duration = Duration::from_secs(10);
 
-/// Speaks on standard error: on a terminal in one line that changes, else now and then in a line.
+/// Shows progress on standard error: one updating line on a terminal, periodic lines otherwise.
 #[derive(Debug)]
 pub(super) struct Screen {
     is_quiet: bool,
@@ -28,13 +28,13 @@ impl Screen {
         Self { is_quiet, is_terminal: io::stderr().is_terminal(), said_at: Instant::now(), width: 0 }
     }
 
-    /// How it goes.
+    /// Updates the progress line.
     pub(super) fn show(&mut self, line: &str) {
         if self.is_quiet {
             return;
         }
         let mut stderr = io::stderr().lock();
-        // A standard error that is gone is nobody's loss.
+        // Progress output is optional, so ignore write errors.
         let _ = if self.is_terminal {
             let pad = self.width.saturating_sub(line.chars().count());
             self.width = line.chars().count();
@@ -47,7 +47,7 @@ impl Screen {
         };
     }
 
-    /// Takes the changing line away.
+    /// Erases the progress line.
     pub(super) fn clear(&mut self) {
         if self.is_terminal && self.width > 0 {
             eprint!("\r{:width$}\r", "", width = self.width);
@@ -55,7 +55,7 @@ impl Screen {
         }
     }
 
-    /// Something that must be read.
+    /// Prints a permanent line, unless quiet.
     pub(super) fn say(&mut self, line: &str) {
         self.clear();
         if !self.is_quiet {
@@ -64,7 +64,7 @@ impl Screen {
     }
 }
 
-/// Shows how many of a known number are done, until `over` says so.
+/// Shows `done` out of `total` until `over` receives a message or disconnects.
 pub(super) fn count(screen: &mut Screen, what: &str, done: &AtomicU64, total: u64, over: &Receiver<()>) {
     while over.recv_timeout(Duration::from_millis(500)) == Err(RecvTimeoutError::Timeout) {
         screen.show(&format!("{what}: {} of {}", grouped(done.load(Ordering::Relaxed)), grouped(total)));
@@ -72,7 +72,7 @@ pub(super) fn count(screen: &mut Screen, what: &str, done: &AtomicU64, total: u6
     screen.clear();
 }
 
-/// The seconds of a run, put together from its threads.
+/// Per-second statistics, merged from all threads.
 #[derive(Debug)]
 pub(super) struct Timeline {
     threads: usize,
@@ -85,7 +85,7 @@ impl Timeline {
         Self { threads, open: BTreeMap::new(), moments: Vec::new() }
     }
 
-    /// Takes the seconds until all threads have ended, and shows each.
+    /// Collects and shows each second until all threads have finished.
     pub(super) fn follow(&mut self, screen: &mut Screen, label: &str, duration: Duration, seconds: &Receiver<Second>) {
         let mut errors = BTreeMap::new();
         while let Ok(second) = seconds.recv() {
@@ -110,7 +110,7 @@ impl Timeline {
         screen.clear();
     }
 
-    /// Adds what one thread says; the second as a whole once all have said all of theirs.
+    /// Adds one thread's report. Returns the merged second once all threads have completed it.
     fn add(&mut self, second: &Second) -> Option<Moment> {
         let (threads, values) = self.open.entry(second.number).or_insert_with(|| (0, histogram()));
         *threads += usize::from(second.is_whole);
@@ -126,7 +126,7 @@ impl Timeline {
         Some(moment)
     }
 
-    /// The whole seconds, in order; those in which nothing came are there, too.
+    /// Returns all complete seconds in order, including those without responses.
     pub(super) fn finish(mut self, seconds: u64) -> Vec<Moment> {
         for (number, (_, values)) in std::mem::take(&mut self.open) {
             self.moments.push(moment(number, &values));

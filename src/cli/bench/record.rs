@@ -1,4 +1,4 @@
-//! What one thread counts and times: histograms by operation, a picture of each second, errors and wrong answers.
+//! One thread's measurements: histograms by operation, per-second statistics, errors and wrong answers.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use super::connection::{Op, Slot};
 use crate::wire::error_code::ErrorCode;
 
-/// The longest latency that is told apart, in nanoseconds: an hour. What is longer counts as this.
+/// One hour, in nanoseconds. Longer latencies are clamped to this value.
 const LATENCY_MAX: u64 = 3_600_000_000_000;
 
 /// Significant digits of latencies.
@@ -24,14 +24,14 @@ pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX, DIGITS).expect("constant bounds")
 }
 
-/// One second of one thread, told when it is over.
+/// One thread's report for one second.
 #[derive(Clone, Debug)]
 pub(super) struct Second {
-    /// Which one, of the measured time.
+    /// Index of the second within the measurement.
     pub(super) number: u64,
-    /// Whether it lasted to its end; else more of it may follow.
+    /// Whether the second is complete. If not, another report for it may follow.
     pub(super) is_whole: bool,
-    /// Latencies in it, as values and how often.
+    /// Pairs of latency and count.
     pub(super) values: Vec<(u64, u64)>,
     /// Errors and wrong answers so far.
     pub(super) errors: u64,
@@ -43,48 +43,47 @@ struct OpRecord {
     total: Histogram<u64>,
 }
 
-/// See the file's page.
 #[derive(Debug)]
 pub(super) struct Recorder {
-    /// The measured time, in nanoseconds of the run.
+    /// The measurement window, in nanoseconds since the run began.
     from: u64,
     until: u64,
-    /// Nanoseconds that were measured before that, in an earlier part of the run.
+    /// Nanoseconds measured in earlier parts of the run.
     before: u64,
-    /// What counts as an operation of the workload.
+    /// The operations that count toward throughput.
     headline: &'static [Op],
     ops: [Option<Box<OpRecord>>; Op::ALL.len()],
     second: u64,
     seconds: Option<Sender<Second>>,
     pub(super) faults: Faults,
-    /// Good answers to what counts as an operation, in the measured time.
+    /// Successful `headline` operations within the measurement window.
     pub(super) operations: u64,
-    /// How late requests with a fixed rate were written, against when they were due.
+    /// At a fixed rate: the delay between a request's due time and its write.
     pub(super) lateness: Option<Histogram<u64>>,
     pub(super) sent_bytes: u64,
     pub(super) received_bytes: u64,
 }
 
-/// What went wrong.
+/// Failure counters.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
-    /// By the code that the server answered.
+    /// Error responses by code.
     pub(super) errors: BTreeMap<i32, u64>,
-    /// Answers that were not what they had to be.
+    /// Responses that failed validation.
     pub(super) wrong: u64,
-    /// The first of them, in words.
+    /// Descriptions of the first failures.
     pub(super) examples: Vec<String>,
-    /// Connections that ended while they were needed.
+    /// Connections that closed unexpectedly.
     pub(super) connections_lost: u64,
     /// Attempts to connect that failed.
     pub(super) connections_refused: u64,
-    /// Sessions that were gone when their client came back.
+    /// Sessions that expired before their client reconnected.
     pub(super) sessions_lost: u64,
-    /// Requests that were on a connection when it ended: nobody knows what became of them.
+    /// Requests in flight when their connection closed. Their outcome is unknown.
     pub(super) requests_lost: u64,
-    /// Requests that were not answered before the patience was over.
+    /// Requests that timed out.
     pub(super) unanswered: u64,
-    /// With a fixed rate: requests that were due and never made, because all that may be outstanding were.
+    /// At a fixed rate: requests that were due but never sent, because too many were outstanding.
     pub(super) unsent: u64,
 }
 
@@ -104,7 +103,8 @@ impl Faults {
         self.unsent += other.unsent;
     }
 
-    /// All that makes a run fail. Requests that were never made do not: they tell of a rate that is too high.
+    /// Counts the faults that fail a run. Unsent requests are excluded, because they only show that the rate is too
+    /// high.
     pub(super) fn count(&self) -> u64 {
         self.errors.values().sum::<u64>()
             + self.wrong
@@ -115,7 +115,7 @@ impl Faults {
             + self.unanswered
     }
 
-    /// By name, for people and JSON.
+    /// Error counts for the table and the JSON output.
     pub(super) fn errors_by_name(&self) -> BTreeMap<String, u64> {
         let mut named = BTreeMap::new();
         for (code, count) in &self.errors {
@@ -135,7 +135,7 @@ impl Faults {
 }
 
 impl Recorder {
-    /// Measures from `from` until `until`; tells each second that is over to `seconds`.
+    /// Measures from `from` until `until`, and reports each completed second to `seconds`.
     pub(super) fn new(from: u64, until: u64, headline: &'static [Op], seconds: Option<Sender<Second>>) -> Self {
         Self {
             from,
@@ -153,7 +153,7 @@ impl Recorder {
         }
     }
 
-    /// Goes on where an earlier part of the run has ended.
+    /// Continues after `measured` nanoseconds from earlier parts of the run.
     #[must_use]
     pub(super) const fn after(mut self, measured: u64) -> Self {
         self.before = measured;
@@ -161,7 +161,7 @@ impl Recorder {
         self
     }
 
-    /// Counts nothing but what goes wrong.
+    /// Records only faults.
     pub(super) fn silent() -> Self {
         Self::new(u64::MAX, u64::MAX, &[], None)
     }
@@ -170,7 +170,7 @@ impl Recorder {
         now >= self.from && now < self.until
     }
 
-    /// Closes the seconds that are over. To be called at every turn.
+    /// Reports completed seconds. Call this in every iteration of the event loop.
     pub(super) fn turn(&mut self, now: u64) {
         if now < self.from {
             return;
@@ -182,28 +182,28 @@ impl Recorder {
         }
     }
 
-    /// A good answer came.
+    /// Records a successful response.
     pub(super) fn answer(&mut self, slot: Slot, now: u64) {
         if self.measures(now) {
             self.op(slot.op).second.saturating_record(now.saturating_sub(slot.since));
         }
     }
 
-    /// A good answer came after the end to a request that was due before: it has to show how late it was, but is no part of
-    /// the throughput.
+    /// Records a response that arrived after the measurement window, for a request due before its end. It counts toward
+    /// latency but not throughput.
     pub(super) fn answer_behind_the_end(&mut self, slot: Slot, now: u64) {
         if slot.since < self.until && self.until != u64::MAX {
             self.op(slot.op).total.saturating_record(now.saturating_sub(slot.since));
         }
     }
 
-    /// A request that was due and was never made: it has waited at least so long.
+    /// Records a request that was due but never sent. `waited` is a lower bound of its latency.
     pub(super) fn never_made(&mut self, op: Op, waited: u64) {
         self.faults.unsent += 1;
         self.op(op).total.saturating_record(waited);
     }
 
-    /// A request of a fixed rate was made so long after it was due.
+    /// Records the send delay of a fixed-rate request.
     pub(super) fn made_late(&mut self, late: u64, now: u64) {
         if self.measures(now) {
             self.lateness.get_or_insert_with(histogram).saturating_record(late);
@@ -237,7 +237,7 @@ impl Recorder {
         self.example(|| format!("cannot connect to {why}"));
     }
 
-    /// A connection ended with so many requests on their way.
+    /// Records a lost connection that had `requests` in flight.
     pub(super) fn lost(&mut self, why: &str, requests: u64) {
         self.faults.connections_lost += 1;
         self.faults.requests_lost += requests;
@@ -274,12 +274,12 @@ impl Recorder {
         }
         if let Some(seconds) = &self.seconds {
             let second = Second { number: self.second, is_whole, values, errors: self.faults.count() };
-            // Whoever listened may have gone; the totals are kept.
+            // The receiver may be gone. The totals are kept regardless.
             let _ = seconds.send(second);
         }
     }
 
-    /// Ends it: the histograms by operation.
+    /// Stops recording and returns the histograms by operation.
     pub(super) fn finish(&mut self) -> BTreeMap<Op, Histogram<u64>> {
         self.close_second(false);
         self.seconds = None;

@@ -1,4 +1,4 @@
-//! The workloads that send requests on open connections: what they ask, and what the answers have to be.
+//! Workloads that send requests on open connections, and the checks of their responses.
 
 use super::args::{LoadArgs, Workload};
 use super::connection::{Connection, Op, Slot};
@@ -11,24 +11,24 @@ use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, PathVersionRequest, PathWatchRequest, SetDataRequest};
 use crate::wire::stat::Stat;
 
-/// Where a stat has the data's last transaction, the version and the length of the data.
+/// Byte offsets of fields in an encoded stat.
 const STAT_MZXID: usize = 8;
 const STAT_VERSION: usize = 32;
 const STAT_DATA_LENGTH: usize = 52;
 const STAT_NUM_CHILDREN: usize = 56;
 
-/// Before each result of a multi: what it is of, whether it is the end, an error.
+/// Length of the header before each result of a multi: opcode, done flag, error code.
 const MULTI_HEADER: usize = 9;
 
 /// Flags of a create, as Apache's `CreateMode` numbers them.
 pub(super) const PERSISTENT: i32 = 0;
 pub(super) const EPHEMERAL: i32 = 1;
 
-/// Where znodes are, as templates: what the options say of them.
+/// Path and data templates for the znodes of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     pub(super) root: String,
-    /// Below the root, for this run alone.
+    /// A path below the root that only this run uses.
     pub(super) scratch: String,
     pub(super) pattern: Pattern,
 }
@@ -39,7 +39,7 @@ impl Layout {
         Self { scratch: format!("{root}/{scratch}"), root, pattern: Pattern::new(args.data as usize) }
     }
 
-    /// A key, its number a place.
+    /// The path of a key. Placeholder 0 is its number.
     pub(super) fn key(&self) -> String {
         format!("{}/k{}", self.root, PLACES[0])
     }
@@ -49,28 +49,28 @@ impl Layout {
         self.key().replace(PLACES[0], std::str::from_utf8(&digits(number)).expect("digits are ASCII"))
     }
 
-    /// A child of a key; its number is place 1.
+    /// The path of a key's child. Placeholder 1 is its number.
     pub(super) fn key_child(&self) -> String {
         format!("{}/c{}", self.key(), PLACES[1])
     }
 
-    /// A znode that is there to be deleted; its number is place 0.
+    /// The path of a znode for the delete workload. Placeholder 0 is its number.
     pub(super) fn stock(&self) -> String {
         format!("{}/n{}", self.scratch, PLACES[0])
     }
 
-    /// A connection's own parent; its number is place 0.
+    /// The path of a connection's parent znode. Placeholder 0 is its number.
     pub(super) fn parent(&self) -> String {
         format!("{}/{}", self.scratch, PLACES[0])
     }
 
-    /// A znode below such a parent; its number is place 1.
+    /// The path of a znode below a connection's parent. Placeholder 1 is its number.
     pub(super) fn child(&self) -> String {
         format!("{}/{}", self.parent(), PLACES[1])
     }
 }
 
-/// A create; the data's number is that of `place`.
+/// A create request whose data contains placeholder `place`.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, flags: i32) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
@@ -97,7 +97,7 @@ pub(super) fn read(op: OpCode, path: &str, watch: bool) -> Template {
     Template::new(op, |out| PathWatchRequest { path: path.into(), watch }.encode(out))
 }
 
-/// So many setData in one.
+/// A multi with `ops` setData operations.
 fn multi(path: &str, pattern: &Pattern, ops: u32) -> Template {
     let data = pattern.with_place(0);
     let set = MultiOp::SetData(SetDataRequest { path: path.into(), data: Some(&data), version: -1 });
@@ -106,7 +106,7 @@ fn multi(path: &str, pattern: &Pattern, ops: u32) -> Template {
     Template::new(OpCode::MULTI, |out| encode_multi(&ops, out)).renumbered(gaps_each)
 }
 
-/// One thread's share of such a workload.
+/// One thread's share of the workload.
 #[derive(Debug)]
 pub(super) struct Requests {
     workload: Workload,
@@ -123,7 +123,7 @@ pub(super) struct Requests {
     delete: Template,
     /// The keys of one multi.
     numbers: Vec<u32>,
-    /// The path that a create has to answer with, but for the numbers at its end.
+    /// The expected path in a create response, without the trailing numbers.
     child_head: Vec<u8>,
 }
 
@@ -255,7 +255,7 @@ impl Work for Requests {
                     if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
                 let slot = Slot { since, key: connection.counter, op };
                 connection.push(template, &[connection.number, connection.counter], slot);
-                // Created, deleted, then the next; after the last number the first is free again.
+                // Advance after the delete. When the counter wraps around, the first name is free again.
                 if connection.step == 1 {
                     connection.counter = (connection.counter + 1) % NUMBER_MAX;
                 }
@@ -285,7 +285,7 @@ impl Work for Requests {
     }
 
     fn lost(&mut self, connection: &mut Connection) {
-        // Its ephemerals may live on with a session that is taken up again: others take their place.
+        // The ephemeral may survive if the session is resumed, so continue with a new name.
         if self.workload == Workload::Ephemeral {
             connection.step = 0;
             connection.counter = (connection.counter + 1) % NUMBER_MAX;
@@ -297,7 +297,7 @@ impl Work for Requests {
     }
 }
 
-/// Deletes a stock of znodes.
+/// Deletes znodes that were created in advance.
 #[derive(Debug)]
 pub(super) struct Deletes<'a> {
     template: &'a Template,
@@ -340,7 +340,7 @@ pub(super) fn check_empty(body: &[u8]) -> Result<(), &'static str> {
     if body.is_empty() { Ok(()) } else { Err("unexpected response body") }
 }
 
-/// A buffer or string, and what is behind it.
+/// Splits off a length-prefixed buffer or string, and returns it with the remaining bytes.
 fn split_buffer(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
     rest.split_at_checked(usize::try_from(i32::from_be_bytes(*len)).ok()?)

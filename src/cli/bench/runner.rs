@@ -1,4 +1,4 @@
-//! One run from its options to its result: connect, make the znodes, load and measure, clean up.
+//! The phases of a run: connect, create the znodes, measure under load, clean up.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -35,14 +35,14 @@ use crate::wire::error_code::ErrorCode;
 /// Files that this process needs besides its connections.
 const FILES_SPARE: u64 = 100;
 
-/// Requests, and bytes of them, that are outstanding on all connections together while znodes are made and removed.
+/// Limits on outstanding requests and bytes, across all connections, during setup and cleanup.
 const BATCH_OUTSTANDING: u32 = 4096;
 const BATCH_BYTES: u32 = 32 << 20;
 
-/// What is as good as success while znodes are made where some may be, and while they are removed.
+/// Errors that count as success when creating znodes that may exist, and when removing znodes.
 const THERE: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
 const GONE: &[ErrorCode] = &[ErrorCode::NO_NODE];
-/// An ephemeral of a session that was lost stays until that session expires, and its parent with it.
+/// The ephemeral of a lost session remains until the session expires, so its parent cannot be deleted.
 const GONE_OR_IN_USE: &[ErrorCode] = &[ErrorCode::NO_NODE, ErrorCode::NOT_EMPTY];
 
 /// How long the closing of all sessions may take.
@@ -51,9 +51,9 @@ const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Why there is no result.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The words were wrong.
+    /// The command line is invalid.
     Usage(String),
-    /// It could not be made, or broke off.
+    /// The run could not start or was aborted.
     Run(String),
 }
 
@@ -71,7 +71,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Makes a run; whether all was good.
+/// Runs the benchmark. Returns true if there were no faults.
 pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
     let hosts = check(args)?;
     let tls = tls.connector().map_err(Failure::Usage)?;
@@ -82,7 +82,7 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
         Ok(()) => runner.measure().map(Some),
         Err(failure) => Err(failure),
     };
-    // What was made goes away, even if something failed.
+    // Clean up even after a failure.
     let removed = if made.is_kept { Ok(()) } else { runner.remove(&made) };
     runner.close();
     let Some(outcome) = outcome? else {
@@ -101,7 +101,7 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
     Ok(outcome.faults.count() == 0)
 }
 
-/// What clap cannot check; the hosts.
+/// Does the validation that clap cannot do, and returns the hosts.
 fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
     let usage = |words: String| Failure::Usage(words);
     let connect = ConnectString::parse(&args.hosts).map_err(|error| usage(format!("--hosts: {error}")))?;
@@ -132,19 +132,19 @@ fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
     Ok(hosts.iter().map(first).collect::<Result<Vec<_>, _>>()?.into())
 }
 
-/// What was made for the run.
+/// The znodes that this run created.
 #[derive(Debug, Default)]
 struct Made {
-    /// Everything is to stay.
+    /// Skip the cleanup.
     is_kept: bool,
-    /// The root was not there before, and these parts of its path.
+    /// The root and its ancestors, as far as this run created them.
     roots: Vec<String>,
     has_keys: bool,
-    /// Whatever is only for this run.
+    /// Whether the run's temporary znodes may exist.
     has_scratch: bool,
 }
 
-/// Lets every worker do a finite work, in silence.
+/// Runs a finite workload on every worker, without measuring.
 fn all<W: Work + Send>(
     workers: &mut [Worker],
     until: u64,
@@ -202,8 +202,8 @@ impl<'a> Runner<'a> {
                 std::process::exit(130);
             }
         });
-        // The load's connections come first: a server that deals connections out to cores would give the control connection, which
-        // is silent while the load runs, the best place, and a lone client another.
+        // Open the load connections first. Otherwise a server that assigns connections to cores would give the best
+        // core to the idle control connection, instead of a single load client.
         all(&mut workers, u64::MAX, true, |_| Opening)?;
         let connector = tls.as_ref().map(|tls| &tls.connector);
         let control = hosts.iter().map(|host| Control::connect(host, connector)).reduce(|found, next| found.or(next));
@@ -231,7 +231,7 @@ impl<'a> Runner<'a> {
         connections.for_each(|connection| connection.limit(outstanding as usize));
     }
 
-    /// Lets every worker of the run do a finite work, in silence.
+    /// Runs a finite workload on every worker, without measuring.
     fn all<W: Work + Send>(
         &mut self,
         until: u64,
@@ -241,7 +241,7 @@ impl<'a> Runner<'a> {
         all(&mut self.workers, until, is_strict, work)
     }
 
-    /// Makes or removes many znodes.
+    /// Creates or removes many znodes.
     fn batch(
         &mut self,
         what: &str,
@@ -274,7 +274,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Makes what the workload needs.
+    /// Creates the znodes that the workload needs.
     fn prepare(&mut self, made: &mut Made) -> Result<(), Failure> {
         let args = self.args;
         let mut path = String::new();
@@ -311,7 +311,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Fails if the operator has asked for the end.
+    /// Fails if a signal has interrupted the run.
     fn check_stop(&self) -> Result<(), Failure> {
         if !self.stop.load(Ordering::Relaxed) {
             return Ok(());
@@ -320,7 +320,7 @@ impl<'a> Runner<'a> {
         Err(Failure::Run(format!("interrupted while creating znodes{left}")))
     }
 
-    /// Makes the keys, and their children if the workload wants some, unless they are there; whether it made them.
+    /// Creates the keys and any children that the workload needs. Returns false if they already existed.
     fn make_keys(&mut self) -> Result<bool, Failure> {
         let args = self.args;
         let keys = args.key_count();
@@ -350,7 +350,7 @@ impl<'a> Runner<'a> {
         Ok(true)
     }
 
-    /// Whether the keys are there: the last one is made last, or nearly so.
+    /// Whether the keys exist. Checks only the first and the last, because keys are created roughly in order.
     fn has_keys(&mut self, keys: u32) -> Result<bool, Failure> {
         let args = self.args;
         let (first, last) = (self.layout.key_of(0), self.layout.key_of(keys - 1));
@@ -371,7 +371,7 @@ impl<'a> Runner<'a> {
         Ok(self.control.get(&last)?.is_some())
     }
 
-    /// Loads and measures.
+    /// Applies the load and measures it.
     fn measure(&mut self) -> Result<Outcome, Failure> {
         let args = self.args;
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -423,7 +423,7 @@ impl<'a> Runner<'a> {
         })
     }
 
-    /// What the servers tell of their stages, if that was asked for.
+    /// Fetches the servers' stage latencies if `--server-stages` is set.
     fn stages(&self) -> Vec<(String, Result<Stages, String>)> {
         if !self.args.server_stages {
             return Vec::new();
@@ -433,7 +433,7 @@ impl<'a> Runner<'a> {
         self.hosts.iter().map(|host| (host.to_string(), ask(host))).collect()
     }
 
-    /// Makes a stock of znodes and deletes it, again and again: only the deleting is measured.
+    /// Repeatedly creates a set of znodes and deletes it. Only the deletes are measured.
     fn measure_deletes(&mut self, measured: &mut Measured) -> Result<(), Failure> {
         let args = self.args;
         let keys = args.key_count();
@@ -447,7 +447,7 @@ impl<'a> Runner<'a> {
             if left.is_zero() || self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            // A part that was ended by the clock has left some of its stock.
+            // A part that ran out of time leaves some znodes behind.
             self.batch("creating znodes", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
             if self.stop.load(Ordering::Relaxed) {
                 break;
@@ -458,7 +458,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// One part of the measured time, with the same kind of work in every thread.
+    /// Runs one part of the measurement, with the same workload on every thread.
     fn part<W: Work + Send>(
         &mut self,
         measured: &mut Measured,
@@ -490,7 +490,7 @@ impl<'a> Runner<'a> {
         let records = together(&mut self.workers, works, &plan, |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
-        // Ended early by its own end or the operator's wish, or late because answers were waited for.
+        // The part ends early if its work is done or a signal arrives, and late if it waits for responses.
         let now = self.clock();
         measured.cpu += cpu_time() - cpu;
         measured.wall_ns += now - begin;
@@ -501,7 +501,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Removes what was made.
+    /// Removes the znodes that this run created.
     fn remove(&mut self, made: &Made) -> Result<(), Failure> {
         let args = self.args;
         self.screen.show("removing");
@@ -511,7 +511,7 @@ impl<'a> Runner<'a> {
             };
             let total = self.workers.iter().flat_map(counts).map(|(_, count)| u64::from(count)).sum();
             let template = delete(&self.layout.child());
-            // One whose create was lost may not be there.
+            // A znode may be missing if its create request was lost.
             self.batch("removing znodes", Op::Delete, &template, GONE, total, move |worker, _| {
                 let counts = counts(worker);
                 Box::new(counts.into_iter().flat_map(|(number, count)| (0..count).map(move |child| [number, child])))
@@ -524,7 +524,7 @@ impl<'a> Runner<'a> {
         }
         if args.workload.wants_parents() && made.has_scratch {
             if args.workload == Workload::Ephemeral {
-                // The last ones were created and not deleted: they go with their sessions.
+                // The last ephemerals were not deleted. Closing their sessions removes them.
                 self.close_sessions()?;
                 self.all(u64::MAX, true, |_| Opening)?;
             }
@@ -572,7 +572,7 @@ impl<'a> Runner<'a> {
         self.all(until, false, |thread| Closing::new(open[thread]))
     }
 
-    /// Closes all.
+    /// Closes all sessions, including the control session.
     fn close(mut self) {
         // The run is over: sessions that cannot be closed now will expire.
         let _ = self.close_sessions();
@@ -580,12 +580,12 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Shares the numbers below `count` out among the threads.
+/// Partitions the numbers below `count` among the threads.
 fn share(count: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| Box::new((thread..count).step_by(threads as usize).map(|number| [number, 0]))
 }
 
-/// The same, for the children of each.
+/// Like `share`, but yields every child of each key.
 fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| {
         let keys = (thread..count).step_by(threads as usize);
@@ -593,7 +593,7 @@ fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u
     }
 }
 
-/// Requests that are outstanding on each connection while znodes are made and removed.
+/// Outstanding requests per connection during setup and cleanup.
 fn batch_outstanding(args: &LoadArgs) -> u32 {
     (BATCH_OUTSTANDING.min(BATCH_BYTES / (args.data + 100)) / args.connections()).max(1)
 }
@@ -602,7 +602,7 @@ fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What the threads have measured, in all parts of the run.
+/// The merged measurements of all threads and all parts of the run.
 #[derive(Debug)]
 struct Measured {
     timeline: Timeline,
@@ -612,9 +612,9 @@ struct Measured {
     lateness: Option<Histogram<u64>>,
     sent_bytes: u64,
     received_bytes: u64,
-    /// Of the measured time.
+    /// Total measured time.
     nanoseconds: u64,
-    /// Processor time of this process, and the time in which it was used.
+    /// CPU time of this process, and the corresponding wall time.
     cpu: Duration,
     wall_ns: u64,
 }
@@ -650,11 +650,11 @@ impl Measured {
     }
 }
 
-/// What one thread brings back.
+/// The result of one thread.
 type Brought = (Recorder, BTreeMap<Op, Histogram<u64>>);
 
-/// Lets every worker do its work on a thread of its own, and does something meanwhile, which can tell by its receiver's end
-/// that all threads have ended.
+/// Runs each worker on its own thread, and `meanwhile` on the calling thread. The receiver passed to `meanwhile`
+/// disconnects when all workers have finished.
 fn together<W: Work + Send>(
     workers: &mut [Worker],
     works: Vec<(W, Recorder)>,

@@ -1,4 +1,4 @@
-//! Before and after the load: connections opened and closed, znodes made and removed.
+//! Setup and cleanup: opens and closes connections, creates and removes znodes.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use crate::wire::request::{CreateRequest, PathVersionRequest, PathWatchRequest};
 /// How long a server may take to answer one request of the control connection.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Opens the connections and asks nothing.
+/// Opens the connections without sending requests.
 #[derive(Debug)]
 pub(super) struct Opening;
 
@@ -78,16 +78,16 @@ impl Work for Closing {
     }
 }
 
-/// The numbers of one request each.
+/// Yields the placeholder values for each request.
 pub(super) type Numbers = Box<dyn Iterator<Item = [u32; 2]> + Send>;
 
-/// One kind of request, for a list of numbers: makes or removes many znodes as fast as the server can.
+/// Sends one request per entry of `numbers`, to create or remove many znodes as fast as possible.
 pub(super) struct Batch<'a> {
     template: &'a Template,
     op: Op,
     numbers: Numbers,
     is_done: bool,
-    /// What is as good as success: already there, already gone.
+    /// Errors that count as success, because the znode already exists or is already deleted.
     excused: &'static [ErrorCode],
     done: &'a AtomicU64,
 }
@@ -138,18 +138,18 @@ impl Work for Batch<'_> {
     }
 }
 
-/// A connection for the few requests of a run that come one at a time.
+/// A connection for the few synchronous requests of a run.
 #[derive(Debug)]
 pub(super) struct Control {
     pipe: Pipeline,
     host: HostPort,
     tls: Option<Connector>,
     server: String,
-    /// When it was last answered.
+    /// Time of the last response.
     used_at: Instant,
 }
 
-/// After a longer silence the connection is opened again: no pings were sent, so its session may have expired.
+/// The control connection reconnects after this idle time. It sends no pings, so its session may have expired.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 impl Control {
@@ -195,7 +195,7 @@ impl Control {
         }
     }
 
-    /// Makes a znode without data; false if it is there already.
+    /// Creates an empty znode. Returns false if it already exists.
     pub(super) fn create(&mut self, path: &str) -> Result<bool, String> {
         let request = CreateRequest { path: path.into(), data: Some(b""), acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
         match self.ask(OpCode::CREATE, |out| request.encode(OpCode::CREATE, out))?.0 {
@@ -205,7 +205,7 @@ impl Control {
         }
     }
 
-    /// Removes a znode; false if it has children of somebody else.
+    /// Deletes a znode. Returns false if it still has children.
     pub(super) fn delete(&mut self, path: &str) -> Result<bool, String> {
         let request = PathVersionRequest { path: path.into(), version: -1 };
         match self.ask(OpCode::DELETE, |out| request.encode(out))?.0 {
@@ -217,7 +217,7 @@ impl Control {
 
     /// Closes its session, if it still has one.
     pub(super) fn close(mut self) {
-        // Nothing depends on it.
+        // A failure is harmless.
         let _ = self.exchange(OpCode::CLOSE_SESSION, |_| {});
     }
 }

@@ -1,22 +1,21 @@
-//! A connection's socket, plain or with TLS. It does not wait.
+//! A non-blocking socket, plain or with TLS.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 
 use crate::tls::{Connector, Session};
 
-/// The most that is sealed before the socket has taken it.
+/// Maximum number of bytes to encrypt before the socket has accepted them.
 const SEAL_LEN_MAX: usize = 64 << 10;
 
 /// TLS for the connections to some servers.
 #[derive(Debug)]
 pub(super) struct Tls {
     pub(super) connector: Connector,
-    /// The servers as the user named them, in the order of their addresses: their certificates must have these names.
+    /// The host names as given by the user, in the order of the addresses. The certificates must match these names.
     pub(super) names: Vec<String>,
 }
 
-/// See the file's page.
 #[derive(Debug)]
 pub(super) struct Socket {
     stream: TcpStream,
@@ -27,7 +26,7 @@ pub(super) struct Socket {
 struct Secured {
     session: Session,
     received: Vec<u8>,
-    /// What came and was not read yet.
+    /// Decrypted bytes that have not been read yet.
     opened: Vec<u8>,
     read: usize,
     /// Records that the socket has not taken yet.
@@ -36,7 +35,7 @@ struct Secured {
 }
 
 impl Socket {
-    /// On a stream that is being connected to the server of this number.
+    /// Wraps a stream that is connecting to the host with index `server`.
     pub(super) fn new(stream: TcpStream, tls: Option<&Tls>, server: usize) -> io::Result<Self> {
         let Some(tls) = tls else { return Ok(Self { stream, tls: None }) };
         let session = Session::connect(&tls.connector, &tls.names[server]).map_err(invalid)?;
@@ -51,7 +50,7 @@ impl Socket {
         Ok(Self { stream, tls: Some(Box::new(secured)) })
     }
 
-    /// Why it could not be connected, if it could not.
+    /// Returns the error of a failed connection attempt.
     pub(super) fn take_error(&self) -> io::Result<Option<io::Error>> {
         self.stream.take_error()
     }
@@ -79,7 +78,7 @@ impl Secured {
         Ok(())
     }
 
-    /// Moves what was opened to `out`; how many bytes.
+    /// Moves decrypted bytes to `out` and returns their number.
     fn give(&mut self, out: &mut [u8]) -> usize {
         let len = out.len().min(self.opened.len() - self.read);
         out[..len].copy_from_slice(&self.opened[self.read..self.read + len]);
@@ -92,7 +91,7 @@ impl Secured {
     }
 }
 
-/// Reads until `out` is full or the socket is empty: the poller tells only of what comes after that.
+/// Reads until `out` is full or the socket is drained, because the poller reports only new data.
 impl Read for Socket {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.stream.read(out) };
@@ -118,7 +117,7 @@ impl Read for Socket {
     }
 }
 
-/// Takes nothing during the handshake, nor while earlier records wait.
+/// Returns `WouldBlock` during the handshake and while earlier records are unsent.
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.stream.write(bytes) };

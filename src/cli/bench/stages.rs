@@ -1,4 +1,4 @@
-//! What servers tell of the time that requests spend in their stages: `zk_stage_STAGE_FIGURE` in mntr, in microseconds.
+//! Stage latencies that servers report in mntr as `zk_stage_STAGE_FIGURE`, in microseconds.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,13 +16,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest answer that is read.
 const ANSWER_LEN_MAX: u64 = 1 << 20;
 
-/// Of a stage: the mean, percentiles and the greatest since the server's start, and how many there were.
+/// Per stage: mean, percentiles, maximum and count since the server started.
 const FIGURES: [&str; 6] = ["avg", "p50", "p99", "p999", "max", "cnt"];
 
 /// Figures by stage.
 pub(super) type Stages = BTreeMap<String, BTreeMap<String, f64>>;
 
-/// Asks a server; what it does not tell is empty.
+/// Queries a server. The result is empty if it reports no stages.
 pub(super) fn ask(host: &HostPort, tls: Option<&Connector>) -> std::io::Result<Stages> {
     let mut stream = Stream::connect(host, PATIENCE, tls)?;
     stream.write_all(b"mntr")?;
@@ -46,7 +46,7 @@ fn parse(answer: &str) -> Stages {
     stages
 }
 
-/// What one server said before and after the run.
+/// One server's metrics before and after the run.
 #[derive(Clone, Debug)]
 pub(super) struct Told {
     pub(super) server: String,
@@ -54,7 +54,6 @@ pub(super) struct Told {
     pub(super) after: Result<Stages, String>,
 }
 
-/// For the record.
 pub(super) fn to_json(told: &[Told]) -> Value {
     let side = |stages: &Result<Stages, String>| match stages {
         Ok(stages) => json!(stages),
@@ -66,7 +65,7 @@ pub(super) fn to_json(told: &[Told]) -> Value {
         .into()
 }
 
-/// For people: the mean of the run itself, and the percentiles since the server's start.
+/// Formats the mean during the run, and the percentiles since the server started.
 pub(super) fn to_table(told: &[Told]) -> String {
     let mut text = String::new();
     for told in told {

@@ -1,6 +1,6 @@
-//! Requests encoded once: a frame to copy, and the places in it where numbers go.
+//! Pre-encoded requests: a frame to copy, with placeholders for numbers.
 //!
-//! Every number takes nine decimal digits, so that all frames of one kind are of one length and nothing is formatted anew.
+//! Every number has nine decimal digits, so all frames of one kind have the same length and need no re-encoding.
 
 use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::put_frame;
@@ -9,19 +9,20 @@ use crate::wire::op::OpCode;
 /// Digits of a number in paths and data.
 pub(super) const DIGITS: usize = 9;
 
-/// More than any number has.
+/// The largest number that fits in a placeholder.
 pub(super) const NUMBER_MAX: u32 = 999_999_999;
 
-/// Stands for number 0 and number 1 in a path or data while a template is made. Control characters: no path may have them.
+/// Placeholders for numbers 0 and 1 in a path or in data. They consist of control characters, which no valid path
+/// contains.
 pub(super) const PLACES: [&str; 2] = [PLACE_0, PLACE_1];
 const PLACE_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
 const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
 
-/// A frame with gaps.
+/// A frame with placeholders.
 #[derive(Clone, Debug)]
 pub(super) struct Template {
     frame: Vec<u8>,
-    /// Where digits go, and of which of the numbers.
+    /// The offset of each placeholder, and the index of its number.
     gaps: Vec<(usize, usize)>,
 }
 
@@ -47,7 +48,7 @@ impl Template {
         Self { frame, gaps }
     }
 
-    /// Numbers the gaps anew: every `each` of them, in their order, are one number's.
+    /// Renumbers the placeholders so that every `each` consecutive ones share a number.
     pub(super) fn renumbered(mut self, each: usize) -> Self {
         for (at, gap) in self.gaps.iter_mut().enumerate() {
             gap.1 = at / each;
@@ -85,7 +86,7 @@ pub(super) fn digits(number: u32) -> [u8; DIGITS] {
     digits
 }
 
-/// The data of znodes: nine digits that name the key (if there is room), then letters.
+/// Znode data: the key's nine digits if they fit, then letters.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     len: usize,
@@ -102,7 +103,7 @@ impl Pattern {
         self.len
     }
 
-    /// The data with a place for number `place`.
+    /// Returns the data with placeholder `place`.
     pub(super) fn with_place(&self, place: usize) -> Vec<u8> {
         let mut data = Vec::with_capacity(self.len);
         if self.len >= DIGITS {
@@ -112,7 +113,7 @@ impl Pattern {
         data
     }
 
-    /// Whether `data` is what key `number` holds.
+    /// Whether `data` is the expected data of key `number`.
     pub(super) fn is_of(&self, data: &[u8], number: u32) -> bool {
         if self.len < DIGITS {
             return data == self.letters;

@@ -1,7 +1,7 @@
 //! Watch fan-out: many connections watch one znode, one connection sets it.
 //!
-//! A round begins when every watcher has its watch: the writer sets the znode, each watcher hears of it and leaves a new watch.
-//! An event's latency counts from when the setData was written, or was due.
+//! A round begins when all watches are set. The writer sets the znode, and each watcher receives the event and sets a
+//! new watch. Event latency is measured from the time the setData was written or due.
 
 use super::connection::{Connection, Op, Slot};
 use super::record::Recorder;
@@ -13,12 +13,12 @@ use crate::wire::op::OpCode;
 use crate::wire::stat::Stat;
 use crate::wire::watch_event::EventType;
 
-/// What a watcher has come to.
+/// States of a watcher.
 const IDLE: u32 = 0;
 const ASKED: u32 = 1;
 const ARMED: u32 = 2;
 
-/// All of it: the first connection writes, the others watch.
+/// The first connection writes, and the others watch.
 #[derive(Debug)]
 pub(super) struct Watch {
     watchers: u32,

@@ -1,14 +1,14 @@
-//! One thread of the generator: its connections, and the loop that keeps them busy.
+//! One generator thread: its connections and its event loop.
 //!
-//! What to ask and what is right is the [`Work`]'s business; when to ask is the [`Plan`]'s:
+//! The [`Work`] builds requests and checks responses. The [`Plan`] decides when to send:
 //!
-//! - *closed loop*: every connection keeps so many requests outstanding, and makes as many new ones as answers came, with one
-//!   write. A request's latency counts from when its batch was made, just before it was written.
-//! - *fixed rate*: each request is due at an instant that was fixed before, evenly spread over all connections; its latency
-//!   counts from then, whatever kept it from being sent. So a server that stands still for a second shows that second in every
-//!   request that was due in it (no coordinated omission).
+//! - *closed loop*: each connection keeps a fixed number of requests outstanding, and replaces completed ones with a
+//!   single write. Latency is measured from the time the batch was built, just before the write.
+//! - *fixed rate*: each request has a predetermined due time, spread evenly over all connections. Latency is measured
+//!   from that time, even if sending was delayed. A server stall therefore shows in every request that was due during
+//!   it (no coordinated omission).
 //!
-//! The clock is read once for each read of a socket, and once for each wait.
+//! The clock is read once per socket read and once per wait.
 
 use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
@@ -22,26 +22,26 @@ use super::socket::{Socket, Tls};
 use crate::cli::client::FRAME_LEN_MAX;
 use crate::rt::poller::{Poller, Ready, connect, wake_sharply};
 
-/// Bytes that one read may bring.
+/// Size of the read buffer.
 const READ_LEN: usize = 256 << 10;
 
-/// How often a thread looks after what no socket tells it of.
+/// Interval of the periodic checks, in nanoseconds.
 const TICK: u64 = 50_000_000;
 
-/// How long a connection rests before it is tried again.
+/// Delay before reconnecting, in nanoseconds.
 const RETRY: u64 = 100_000_000;
 
-/// How long a connection may take to be open.
+/// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// How long the answers to what was asked may take once nothing more is asked, and how long no server at all may answer.
+/// Timeout in nanoseconds for outstanding responses after the last request, and for having no open connection.
 const PATIENCE: u64 = 30_000_000_000;
 
-/// Connections of a thread that are opened at one time, so that the server's queue of new ones does not overflow. The churning
-/// workloads, whose purpose this is, do not heed it.
+/// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
+/// workloads ignore the limit, because they are meant to stress that queue.
 const OPENING_MAX: usize = 128;
 
-/// What to ask.
+/// A workload: builds requests and checks responses.
 pub(super) trait Work {
     /// Whether each unit of work opens a connection of its own and ends it.
     const CHURNS: bool = false;
@@ -49,26 +49,26 @@ pub(super) trait Work {
     /// Adds the next request to the connection's batch; false if there is none for it now.
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool;
 
-    /// Whether the body of a good answer is what it must be; if not, what is wrong with it.
+    /// Validates the body of a successful response.
     fn check(&mut self, connection: &Connection, slot: Slot, zxid: i64, body: &[u8]) -> Result<(), &'static str>;
 
-    /// Whether this error is as good as success.
+    /// Whether this error counts as success.
     fn excuses(&self, _op: Op, _error: i32) -> bool {
         false
     }
 
-    /// An answer came, good or not.
+    /// Called for every response, successful or not.
     fn answered(&mut self, _connection: &mut Connection, _slot: Slot, _now: u64, _record: &mut Recorder) -> After {
         After::Go
     }
 
-    /// A connection begins a new life (churning works only).
+    /// Called before a connection opens a new session (churn workloads only).
     fn begins(&mut self, _connection: &mut Connection) {}
 
     /// A connection was lost.
     fn lost(&mut self, _connection: &mut Connection) {}
 
-    /// A watch event came; if nobody waits for it, what is wrong.
+    /// Handles a watch event. Fails if the event is unexpected.
     fn event(
         &mut self,
         _connection: &mut Connection,
@@ -79,43 +79,43 @@ pub(super) trait Work {
         Err("unexpected watch event")
     }
 
-    /// Whether all has been asked. Works without an end are ended by their plan.
+    /// Whether all requests have been issued. The plan stops endless workloads.
     fn is_done(&self) -> bool {
         false
     }
 
-    /// What a request that was never made would have been.
+    /// The operation under which unsent requests are recorded.
     fn op(&self) -> Op {
         Op::Get
     }
 }
 
-/// What follows an answer.
+/// The action after a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum After {
-    /// The next request.
+    /// Send the next request.
     Go,
-    /// The next request, and one on the thread's first connection, which has waited for this.
+    /// Send the next request, and also serve the thread's first connection, which was waiting for this response.
     First,
     /// The session is closed, and with it the connection.
     Ended,
 }
 
-/// When to ask. Instants are nanoseconds of the run.
+/// The schedule of requests. Times are nanoseconds since the run began.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
-    /// Nothing is asked from then on.
+    /// No requests are issued after this time.
     pub(super) until: u64,
-    /// Absent: a closed loop.
+    /// `None` for a closed loop.
     pub(super) pace: Option<Pace>,
-    /// Set from outside to end it early.
+    /// Set by another thread to stop early.
     pub(super) stop: &'a AtomicBool,
-    /// Whether a connection that cannot be made or ends is the end of it all.
+    /// Whether a failed or lost connection aborts the run.
     pub(super) strict: bool,
 }
 
 impl<'a> Plan<'a> {
-    /// Until all is done; whatever goes wrong with a connection ends it.
+    /// Runs until the work is done, and aborts on any connection failure.
     pub(super) const fn strict(stop: &'a AtomicBool) -> Self {
         Self { until: u64::MAX, pace: None, stop, strict: true }
     }
@@ -127,12 +127,12 @@ pub(super) struct Pace {
     pub(super) start: u64,
     pub(super) interval_ns: f64,
     pub(super) connections: u64,
-    /// The rate is that of each thread's first connection alone, for which the others work.
+    /// The rate applies only to each thread's first connection. The others react to it.
     pub(super) is_of_first: bool,
 }
 
 impl Pace {
-    /// How many of a thread's connections have requests due.
+    /// How many of a thread's connections follow the rate.
     fn paced(&self, connections: usize) -> usize {
         if self.is_of_first { 1 } else { connections }
     }
@@ -145,11 +145,11 @@ impl Pace {
 /// Why a connection ended.
 #[derive(Debug)]
 enum Lost {
-    /// Its socket said so.
+    /// A socket error.
     Socket(std::io::Error),
     /// The server closed it.
     Closed,
-    /// The server sent what no server may send.
+    /// The server violated the protocol.
     Protocol(&'static str),
 }
 
@@ -163,7 +163,6 @@ impl std::fmt::Display for Lost {
     }
 }
 
-/// See the file's page.
 #[derive(Debug)]
 pub(super) struct Worker {
     /// When the run began.
@@ -176,20 +175,20 @@ pub(super) struct Worker {
     /// Connections that are to be opened, and how many are being opened.
     down: Vec<usize>,
     opening: usize,
-    /// Whether anything more is to be asked.
+    /// Whether new requests are still issued.
     issuing: bool,
-    /// Whether connections are opened by the work, not to be there for it.
+    /// Whether opening connections is part of the workload.
     churns: bool,
-    /// With a fixed rate: the connection whose request is due next, and how many rounds over all have been.
+    /// At a fixed rate: the connection that is due next, and the number of completed rounds.
     turn: (usize, u64),
     /// When a connection was last open.
     open_at: u64,
-    /// When something last came from a server.
+    /// When data was last received from a server.
     heard_at: u64,
 }
 
 impl Worker {
-    /// With connections of these numbers, spread over the hosts.
+    /// Creates a worker whose connections have these numbers and are spread over the hosts.
     pub(super) fn new(
         base: Instant,
         hosts: &Arc<[SocketAddr]>,
@@ -221,7 +220,7 @@ impl Worker {
         u64::try_from(self.base.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Does the work as planned, until all is asked and answered. An error is what ended it before.
+    /// Runs the workload until all requests are sent and answered. Returns an error if the run was aborted.
     pub(super) fn run<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder) -> Result<(), String> {
         wake_sharply();
         let mut now = self.clock();
@@ -281,17 +280,17 @@ impl Worker {
                 self.look_after(work, plan, record, now)?;
             }
         }
-        // A work that has come to its own end owes nothing.
+        // A workload that has completed has no unsent requests.
         if let Some(pace) = plan.pace.as_ref().filter(|_| !work.is_done()) {
             self.count_never_made(work.op(), pace, plan.until.min(now), record);
         }
         Ok(())
     }
 
-    /// The first requests, or the first connections.
+    /// Starts the first requests or connections.
     fn begin<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         self.open_some(plan, record, now)?;
-        // With a fixed rate, those whose requests are due by the clock wait for it.
+        // Paced connections wait for their due time.
         let paced = plan.pace.as_ref().map_or(0, |pace| pace.paced(self.connections.len()));
         for at in paced..self.connections.len() {
             self.serve(at, work, plan, record, now)?;
@@ -311,7 +310,7 @@ impl Worker {
             let (at, round) = self.turn;
             let connection = &mut self.connections[at];
             connection.owed += 1;
-            // The connections come in rounds: once a round is whole, all are in the list.
+            // Connections become due in round-robin order, so after one round the list contains all of them.
             if due.len() < self.connections.len() {
                 due.push(at);
             }
@@ -319,7 +318,7 @@ impl Worker {
         }
     }
 
-    /// Requests that were due and never made.
+    /// Records the requests that were due but never sent.
     fn count_never_made(&mut self, op: Op, pace: &Pace, end: u64, record: &mut Recorder) {
         self.collect_due(pace, end.saturating_sub(1), &mut Vec::new());
         for connection in &mut self.connections {
@@ -330,7 +329,7 @@ impl Worker {
         }
     }
 
-    /// Gives a connection its next requests; a churning one its next life.
+    /// Sends a connection's next requests, or starts its next session in a churn workload.
     fn serve<W: Work>(
         &mut self,
         at: usize,
@@ -362,7 +361,7 @@ impl Worker {
         self.start(at, since, plan, record, now)
     }
 
-    /// Adds requests while there is room, and writes them.
+    /// Adds requests up to the connection's limits, and writes them.
     fn fill<W: Work>(
         &mut self,
         at: usize,
@@ -391,7 +390,7 @@ impl Worker {
                         connection.made += 1;
                         record.made_late(now.saturating_sub(since), now);
                     }
-                    // A session that has begun its life goes on to its end.
+                    // A churn session that has started runs to completion.
                     None if !self.issuing && !W::CHURNS => break,
                     None => {
                         if !work.next(connection, now) {
@@ -418,7 +417,7 @@ impl Worker {
         }
     }
 
-    /// Something is new with a socket.
+    /// Handles a readiness event.
     fn react<W: Work>(
         &mut self,
         ready: Ready,
@@ -463,7 +462,7 @@ impl Worker {
                 Ok((read_at, is_waiting)) => (now, is_first_waiting) = (Some(read_at), is_waiting),
                 Err(lost) => return self.lose(at, &lost, work, plan, record),
             }
-            // The request for a session waits for the end of a TLS handshake.
+            // The connect request can only be written after the TLS handshake.
             let connection = &mut self.connections[at];
             if connection.state == State::Opening
                 && connection.has_output()
@@ -483,7 +482,7 @@ impl Worker {
         if self.down.is_empty() { Ok(()) } else { self.open_some(plan, record, now) }
     }
 
-    /// Reads what has come; when it did.
+    /// Reads and handles available data. Returns the time of the read, and whether the first connection must be served.
     fn receive<W: Work>(
         &mut self,
         at: usize,
@@ -538,21 +537,21 @@ impl Worker {
                 After::First => is_first_waiting = true,
                 After::Go => {}
             }
-            // Less than was asked for: all is read, unless an end or an error is behind it.
+            // A short read drains the socket, unless an EOF or an error is pending.
             if len < self.buffer.len() && !has_ended {
                 return Ok((now, is_first_waiting));
             }
         }
     }
 
-    /// Opens connections that are down, as many as may be opened at one time.
+    /// Opens connections that are down, up to the limit of concurrent attempts.
     fn open_some(&mut self, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         while self.opening < OPENING_MAX {
             let Some(at) = self.down.pop() else {
                 return Ok(());
             };
             if matches!(self.connections[at].state, State::Down { retry_at } if retry_at > now) {
-                // The others were put there before it or together with it.
+                // The list is ordered by retry time, so the others are not due either.
                 self.down.push(at);
                 return Ok(());
             }
@@ -561,7 +560,6 @@ impl Worker {
         Ok(())
     }
 
-    /// Starts to connect.
     fn start(&mut self, at: usize, since: u64, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         let connection = &mut self.connections[at];
         connection.open_since = since;
@@ -595,7 +593,7 @@ impl Worker {
         if plan.strict { Err(format!("cannot connect to {address}: {error}")) } else { Ok(()) }
     }
 
-    /// A connection ended that should not have.
+    /// Handles an unexpected connection loss.
     fn lose<W: Work>(
         &mut self,
         at: usize,
@@ -618,7 +616,7 @@ impl Worker {
         if plan.strict { Err(format!("lost connection to {address}: {lost}")) } else { Ok(()) }
     }
 
-    /// Closes it until it is tried again, with the next host; how many requests were on their way.
+    /// Closes the connection and schedules a retry with the next host. Returns the number of lost requests.
     fn put_down(&mut self, at: usize) -> u64 {
         let retry_at = self.clock() + RETRY;
         let connection = &mut self.connections[at];
@@ -629,7 +627,7 @@ impl Worker {
         connection.drop_stream(retry_at)
     }
 
-    /// What no socket tells of: rests that are over, sessions that want a ping, a server that is gone.
+    /// Periodic checks: reconnects, pings and timeouts.
     fn look_after<W: Work>(
         &mut self,
         work: &mut W,
@@ -668,7 +666,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Ends what is not answered.
+    /// Closes the connections that are still waiting, and counts their requests as unanswered.
     fn give_up(&mut self, record: &mut Recorder) {
         for connection in &mut self.connections {
             let was_opening = matches!(connection.state, State::Connecting | State::Opening);
@@ -680,7 +678,7 @@ impl Worker {
     }
 }
 
-/// Whether something is still to come on it.
+/// Whether the run must still wait for this connection.
 fn is_busy<W: Work>(connection: &Connection, plan: &Plan<'_>) -> bool {
     match connection.state {
         State::Open => connection.outstanding() > 0 || W::CHURNS,
@@ -689,7 +687,7 @@ fn is_busy<W: Work>(connection: &Connection, plan: &Plan<'_>) -> bool {
     }
 }
 
-/// One read's bytes, with all that is needed to make sense of them.
+/// The context for handling the bytes of one read.
 struct Turn<'a, 'p, W> {
     connection: &'a mut Connection,
     work: &'a mut W,
@@ -699,7 +697,7 @@ struct Turn<'a, 'p, W> {
 }
 
 impl<W: Work> Turn<'_, '_, W> {
-    /// Takes the whole frames; how many bytes they had, and what follows.
+    /// Handles all complete frames. Returns the number of bytes consumed and the next action.
     fn frames(&mut self, bytes: &[u8]) -> Result<(usize, After), Lost> {
         let mut at = 0;
         let mut after = After::Go;
@@ -723,11 +721,11 @@ impl<W: Work> Turn<'_, '_, W> {
         Ok((at, after))
     }
 
-    /// The answer to the request for a session.
+    /// Handles the connect response.
     fn session(&mut self, frame: &[u8]) -> Result<(), Lost> {
         if !self.connection.session_granted(frame).map_err(Lost::Protocol)? {
             self.record.faults.sessions_lost += 1;
-            // The server closes the connection behind its word, and the next one asks for a new session.
+            // The server closes the connection after this response. The next connection requests a new session.
             return Ok(());
         }
         if W::CHURNS {

@@ -1,7 +1,7 @@
-//! The connection, the session on it, and who waits for which answer.
+//! The client's connection, session and pending requests.
 //!
-//! Locks are taken in one order: the link, then the state. The background thread never waits for the link while it reads, so
-//! that a caller who is stuck in a write because the server does not read cannot keep the answers from being read.
+//! Lock order: the link, then the state. The background thread never waits for the link while it reads. It therefore
+//! keeps reading responses even if a caller is blocked in a write.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -29,30 +29,30 @@ use crate::wire::op::OpCode;
 use crate::wire::request::AuthRequest;
 use crate::wire::watch_event::{EventType, decode_event};
 
-/// Requests that may wait for an answer at one time; the next caller waits for room.
+/// Maximum number of pending requests. Further callers block.
 const WAITING_MAX: usize = 10_000;
 
-/// Between two rounds over the host list when no host could be reached.
+/// Pause between two passes over the host list.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long `close` waits for the server's word that the session is closed.
+/// How long `close` waits for the server's confirmation.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Hears of events. Called on the client's own thread: it must not wait for an answer of the same client.
+/// Receives events. It runs on the client's background thread, so it must not wait for a response from the same client.
 pub type Listener = Arc<dyn Fn(&Event) + Send + Sync>;
 
 /// How to connect.
 #[derive(Clone)]
 pub struct Options {
-    /// Where, and below which chroot.
+    /// Servers and chroot.
     pub connect: ConnectString,
     /// The session timeout to ask for.
     pub session_timeout: Duration,
-    /// Whether a server without a quorum will do.
+    /// Whether to accept a read-only server, which has no quorum.
     pub read_only: bool,
     /// For servers on a TLS port.
     pub tls: Option<Connector>,
-    /// Hears of the connection's changes and of watch events.
+    /// Receives connection state changes and watch events.
     pub listener: Option<Listener>,
 }
 
@@ -70,9 +70,9 @@ pub struct Event {
     pub event: i32,
     /// Apache's `KeeperState` by number.
     pub state: i32,
-    /// Where, as the client names it (without the chroot).
+    /// The path, relative to the chroot.
     pub path: Option<String>,
-    /// The transaction behind a watch event.
+    /// The transaction that triggered a watch event.
     pub zxid: Option<Zxid>,
 }
 
@@ -126,20 +126,20 @@ impl fmt::Display for Event {
     }
 }
 
-/// What has become of the connection.
+/// The state of the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectionState {
     /// Looking for a server.
     Connecting,
     /// On a server with a quorum.
     Connected,
-    /// On a server without one.
+    /// On a server without a quorum.
     ConnectedReadOnly,
-    /// The session expired while there was no connection: the end.
+    /// The session expired while disconnected. This state is final.
     Expired,
-    /// Credentials were refused: the end.
+    /// The server rejected the credentials. This state is final.
     AuthFailed,
-    /// Closed by the client: the end.
+    /// Closed by the client. This state is final.
     Closed,
 }
 
@@ -153,7 +153,7 @@ impl ConnectionState {
         matches!(self, Self::Connected | Self::ConnectedReadOnly)
     }
 
-    /// What a request meets in this state.
+    /// The error for a request that fails in this state.
     const fn refusal(self) -> ErrorCode {
         match self {
             Self::Expired | Self::Closed => ErrorCode::SESSION_EXPIRED,
@@ -176,37 +176,37 @@ impl fmt::Display for ConnectionState {
     }
 }
 
-/// An answer: the transaction it is of, and its body.
+/// The body of a successful response.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) body: Vec<u8>,
 }
 
-/// An answer that will come.
+/// A handle to a pending response.
 #[derive(Debug)]
 pub struct Ticket {
     receiver: Receiver<Result<Answer, Error>>,
 }
 
 impl Ticket {
-    /// Waits for it.
+    /// Blocks until the response arrives or the request fails.
     pub(super) fn wait(self) -> Result<Answer, Error> {
         // The sender is dropped unanswered only when the client's thread has ended.
         self.receiver.recv().unwrap_or_else(|_| Err(Error::keeper(ErrorCode::CONNECTION_LOSS, None)))
     }
 }
 
-/// A watch that a request leaves if it succeeds.
+/// A watch to register if the request succeeds.
 #[derive(Debug)]
 pub(super) enum WatchWish {
-    /// This one.
+    /// A watch of the given kind.
     Of(WatchKind, String),
     /// A data watch if the znode is there, else an exist watch.
     OfExists(String),
 }
 
-/// A client: a session that its background thread keeps alive. Dropping it closes the connection and leaves the session to
-/// its timeout, as when a process dies; [`close`](Self::close) ends the session.
+/// A session that a background thread keeps alive. Dropping the client closes the connection and lets the session time
+/// out, as if the process had died. [`close`](Self::close) ends the session immediately.
 pub struct Client {
     shared: Arc<Shared>,
 }
@@ -225,7 +225,7 @@ impl Client {
         Ok(Self { shared })
     }
 
-    /// What has become of the connection.
+    /// The state of the connection.
     pub fn state(&self) -> ConnectionState {
         self.shared.state().connection
     }
@@ -240,7 +240,7 @@ impl Client {
         self.shared.state().timeout
     }
 
-    /// Waits until connected; says whether it is.
+    /// Waits up to `wait` for a connection, and returns whether the client is connected.
     pub fn wait_connected(&self, wait: Duration) -> bool {
         let waiting = |state: &mut State| state.connection == ConnectionState::Connecting;
         let guard = self.shared.state();
@@ -249,12 +249,13 @@ impl Client {
         state.connection.is_connected()
     }
 
-    /// Why requests fail at the moment: [`Error::Unreachable`] if no server could be reached, else what became of the connection.
+    /// Why requests currently fail: [`Error::Unreachable`] if no server could be reached, otherwise the error for the
+    /// connection state.
     pub fn refusal(&self) -> Error {
         self.shared.state().refusal(None)
     }
 
-    /// Ends the session: its ephemeral znodes go now. Without a connection the session is left to its timeout.
+    /// Closes the session, which deletes its ephemeral znodes. Without a connection, the session is left to time out.
     pub fn close(&self) {
         if !self.state().is_alive() {
             return;
@@ -262,7 +263,7 @@ impl Client {
         let ticket = self.state().is_connected().then(|| self.submit(OpCode::CLOSE_SESSION, None, None, |_| {}));
         self.shared.state().is_closing = true;
         if let Some(Ok(ticket)) = ticket {
-            // Whatever comes, an answer or the connection's end: it is over.
+            // The client closes regardless of the result.
             let _ = ticket.receiver.recv_timeout(CLOSE_WAIT_MAX);
         }
         self.shared.end(ConnectionState::Closed);
@@ -280,7 +281,7 @@ impl Client {
             }
             state.auths.push((scheme.to_owned(), auth.to_vec()));
             state.waiting_auths.push_back(Some(done));
-            // Without a connection it is sent with all others when there is one.
+            // If disconnected, the identity is sent with the others on the next connection.
             if state.connection.is_connected() {
                 drop(state);
                 let mut frame = Vec::new();
@@ -304,7 +305,7 @@ impl Client {
         let (done, receiver) = mpsc::channel();
         let full = |state: &mut State| state.waiting.len() >= WAITING_MAX;
         let (mut link, mut state) = loop {
-            // Room is waited for without the link, which the background thread needs to open the next connection.
+            // Wait for a free slot without holding the link, which the background thread needs to reconnect.
             drop(self.shared.changed.wait_while(self.shared.state(), full).unwrap_or_else(PoisonError::into_inner));
             let link = self.shared.link();
             let state = self.shared.state();
@@ -315,7 +316,8 @@ impl Client {
         if !state.connection.is_alive() || state.is_closing {
             return Err(state.refusal(path));
         }
-        // Said before it is sent: the server hangs up behind its answer, and that is no lost connection.
+        // Set this before sending. The server disconnects after its response, which must not be reported as a
+        // connection loss.
         state.is_closing = op == OpCode::CLOSE_SESSION;
         let xid = Xid(state.next_xid);
         state.next_xid = state.next_xid.checked_add(1).unwrap_or(1);
@@ -347,7 +349,7 @@ impl Client {
         self.submit(op, path, watch, fill)?.wait()
     }
 
-    /// The server's name of a path: with the chroot before it.
+    /// Prepends the chroot.
     pub(super) fn server_path(&self, path: &str) -> String {
         let chroot = &self.shared.options.connect.chroot;
         match path {
@@ -356,17 +358,17 @@ impl Client {
         }
     }
 
-    /// The client's name of a path.
+    /// Strips the chroot.
     pub(super) fn client_path(&self, path: String) -> String {
         self.shared.client_path(path)
     }
 
-    /// Works on the watches that the client has noted.
+    /// Runs `work` on the client's watch table.
     pub(super) fn with_watches<T>(&self, work: impl FnOnce(&mut Watches) -> T) -> T {
         work(&mut self.shared.state().watches)
     }
 
-    /// Tells the listener of events that the client itself has made.
+    /// Sends a locally generated event to the listener.
     pub(super) fn tell(&self, event: EventType, path: &str) {
         let event = event as i32;
         self.shared.tell(&Event { event, state: Event::SYNC_CONNECTED, path: Some(path.to_owned()), zxid: None });
@@ -386,8 +388,8 @@ struct Link {
 }
 
 impl Link {
-    /// Sends whole frames. If that fails, the connection is broken for both directions: the reader finds out and tells all
-    /// who wait.
+    /// Sends complete frames. On error, shuts the socket down, so that the reader notices and fails all pending
+    /// requests.
     fn send(&mut self, frames: &[u8]) {
         self.last_send = Instant::now();
         if let Err(error) = self.stream.write_all(frames) {
@@ -397,7 +399,7 @@ impl Link {
     }
 }
 
-/// A request whose answer has not come.
+/// A pending request.
 struct Waiting {
     xid: Xid,
     op: OpCode,
@@ -415,11 +417,11 @@ struct State {
     next_xid: i32,
     /// In the order of their xids, which is the order of the answers.
     waiting: VecDeque<Waiting>,
-    /// The frames of those in `waiting` that were made while there was no connection.
+    /// The frames of pending requests that were submitted while disconnected.
     unsent: Vec<u8>,
     /// All identities, to be sent again on each connection.
     auths: Vec<(String, Vec<u8>)>,
-    /// Who waits for the answers to `auth`; `None` for those that were sent again.
+    /// Callers waiting for `auth` responses; `None` for identities resent after a reconnect.
     waiting_auths: VecDeque<Option<Sender<Result<(), Error>>>>,
     watches: Watches,
     is_closing: bool,
@@ -446,7 +448,7 @@ impl State {
         }
     }
 
-    /// The error of a request that gets no answer now.
+    /// The error for a request that cannot complete in the current state.
     fn refusal(&self, path: Option<&str>) -> Error {
         if self.connection == ConnectionState::Connecting && !self.unreachable.is_empty() {
             return Error::Unreachable(self.unreachable.join("; "));
@@ -485,7 +487,7 @@ impl Shared {
         }
     }
 
-    /// The background thread: connects, serves, connects again, until the end.
+    /// The background thread: connects, reads and reconnects until the client reaches a final state.
     fn run(&self) {
         let hosts = shuffled(&self.options.connect.hosts);
         loop {
@@ -586,7 +588,7 @@ impl Shared {
         Ok(Some((stream, frames)))
     }
 
-    /// What it means if a server closes the connection instead of opening a session.
+    /// The error text for a server that closes the connection instead of opening a session.
     const fn closed_early(&self) -> &'static str {
         if self.options.tls.is_some() {
             "the server closed the connection without opening a session: it may have no quorum"
@@ -595,11 +597,11 @@ impl Shared {
         }
     }
 
-    /// Reads answers and pings, until the connection ends. Says why it did.
+    /// Reads responses and sends pings until the connection ends. Returns the reason.
     fn serve(&self, mut stream: Stream, mut frames: FrameReader) -> io::Error {
         let timeout = self.state().timeout;
-        // Apache's client: give up after two thirds of the timeout, which leaves a third to find another server; ping after
-        // half of that.
+        // Like Apache's client, give up after two thirds of the timeout, which leaves one third to find another server.
+        // Ping after one third.
         let silence_max = timeout * 2 / 3;
         let ping_after = silence_max / 2;
         let mut last_receive = Instant::now();
@@ -703,12 +705,12 @@ impl Shared {
             debug!(op = %first.op, err = %header.err, "refused");
             Err(Error::keeper(header.err, first.path.as_deref()))
         };
-        // A caller that no longer waits does not need it.
+        // The caller may have stopped waiting.
         let _ = first.done.send(answer);
         Ok(())
     }
 
-    /// The connection is gone; the session may live.
+    /// Handles a lost connection. The session may still be valid.
     fn disconnected(&self) {
         *self.link() = None;
         let was_alive = {
@@ -725,7 +727,7 @@ impl Shared {
         }
     }
 
-    /// Everything ends in `connection`, unless it has ended before.
+    /// Enters the final state `connection`, unless the client is already in a final state.
     fn end(&self, connection: ConnectionState) {
         {
             let mut state = self.state();
@@ -734,7 +736,7 @@ impl Shared {
             }
         }
         self.changed.notify_all();
-        // Wakes the thread out of its read. The link may be held by a writer that is stuck: it has its own timeout.
+        // Interrupt the background thread's read. A blocked writer may hold the link, but it has its own timeout.
         if let Ok(mut link) = self.link.try_lock()
             && let Some(link) = link.take()
         {
@@ -743,7 +745,7 @@ impl Shared {
         self.fail_waiting();
     }
 
-    /// Tells all who wait that no answer will come.
+    /// Fails all pending requests.
     fn fail_waiting(&self) {
         let (refused, auths) = {
             let mut state = self.state();
@@ -765,10 +767,10 @@ impl Shared {
     }
 }
 
-/// What goes out first on a new connection: identities, watches, then what has waited for a connection.
+/// The first frames on a new connection: identities, watches, then queued requests.
 fn first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Those who wait at this moment have their identity among `auths`, at its end.
+    // The identities of callers that are still waiting are the last entries in `auths`.
     let waiting = state.waiting_auths.len();
     for _ in waiting..state.auths.len() {
         state.waiting_auths.push_front(None);
@@ -799,7 +801,7 @@ fn ping() -> Vec<u8> {
     out
 }
 
-/// An error without the number that the system has for it.
+/// Formats an error without its OS error number.
 fn problem_text(error: &io::Error) -> String {
     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
         return "timed out".to_owned();
@@ -808,7 +810,7 @@ fn problem_text(error: &io::Error) -> String {
     text.split_once(" (os error").map_or_else(|| text.clone(), |(text, _)| text.to_lowercase())
 }
 
-/// The hosts in an order of chance, so that many clients with one list spread over the servers.
+/// Randomizes the host order, so that clients with the same list spread over the servers.
 fn shuffled(hosts: &[HostPort]) -> Vec<HostPort> {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut chance = u64::from(since_1970.subsec_nanos()) ^ (u64::from(std::process::id()) << 32);

@@ -1,4 +1,4 @@
-//! Why a call of the client failed.
+//! Client errors.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub enum Error {
     /// [`ErrorCode::SESSION_EXPIRED`], [`ErrorCode::AUTH_FAILED`]). Prints as Apache's `KeeperException` does.
     #[error("{}", KeeperMessage(*code, path.as_deref()))]
     Keeper {
-        /// Which refusal.
+        /// The ZooKeeper error code.
         code: ErrorCode,
         /// The path that the call was about, as the caller wrote it.
         path: Option<String>,
@@ -23,24 +23,24 @@ pub enum Error {
     /// [`ErrorCode::CONNECTION_LOSS`].
     #[error("cannot connect to {0}")]
     Unreachable(String),
-    /// The path can name no znode; nothing was sent. The message is that of Apache's `PathUtils`.
+    /// The path is invalid, and nothing was sent. The message matches Apache's `PathUtils`.
     #[error("{0}")]
     InvalidPath(String),
     /// A connect string that names no host, or has a bad port or chroot.
     #[error("{0}")]
     ConnectString(String),
-    /// The server's answer is not the record that the protocol promises.
+    /// The server's response cannot be decoded.
     #[error("malformed response from the server: {0}")]
     Answer(#[from] DecodeError),
 }
 
 impl Error {
-    /// The refusal `code` about `path`.
+    /// Creates the error `code` for `path`.
     pub fn keeper(code: ErrorCode, path: Option<&str>) -> Self {
         Self::Keeper { code, path: path.map(str::to_owned) }
     }
 
-    /// Its code, if the server or the connection's end gave one.
+    /// The ZooKeeper error code, for server and connection errors.
     pub const fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Keeper { code, .. } => Some(*code),
@@ -50,7 +50,7 @@ impl Error {
     }
 }
 
-/// A refusal in the words of Apache's `KeeperException`, which scripts look for.
+/// Formats an error like Apache's `KeeperException`, because scripts match on that text.
 struct KeeperMessage<'a>(ErrorCode, Option<&'a str>);
 
 impl fmt::Display for KeeperMessage<'_> {

@@ -1,32 +1,33 @@
-//! Whole frames out of a stream of bytes.
+//! Splits a byte stream into frames.
 
 use std::io::{self, ErrorKind, Read};
 
-/// The longest frame a server may send. Beyond it the stream is taken for something else than ZooKeeper's protocol.
+/// Maximum length of a frame from a server. A longer one means that the stream is not ZooKeeper's protocol.
 ///
-/// Above any sensible `jute.maxbuffer` (1 MiB by default), because answers such as a long list of children may be longer.
+/// The limit is above any sensible `jute.maxbuffer` (1 MiB by default), because responses such as long child lists can
+/// exceed that.
 pub const FRAME_LEN_MAX: usize = 256 << 20;
 
 /// How much one read asks for.
 const READ_LEN: usize = 64 << 10;
 
-/// Bytes that came and are not yet read as frames.
+/// Buffers received bytes until they are read as frames.
 #[derive(Debug, Default)]
 pub struct FrameReader {
     buffer: Vec<u8>,
     /// Where the first unread frame starts.
     start: usize,
-    /// Behind the last byte that came.
+    /// The end of the received bytes.
     end: usize,
 }
 
 impl FrameReader {
-    /// Empty.
+    /// Creates an empty reader.
     pub const fn new() -> Self {
         Self { buffer: Vec::new(), start: 0, end: 0 }
     }
 
-    /// Reads once from `stream`. `Ok(0)` is its end; a read timeout is the error it is.
+    /// Reads once from `stream`. `Ok(0)` means end of stream. A read timeout is returned as an error.
     pub fn fill(&mut self, stream: &mut impl Read) -> io::Result<usize> {
         if self.start > 0 && (self.start == self.end || self.buffer.len() - self.end < READ_LEN) {
             self.buffer.copy_within(self.start..self.end, 0);
@@ -42,7 +43,7 @@ impl FrameReader {
         Ok(read)
     }
 
-    /// The payload of the next whole frame, if it has come.
+    /// Returns the payload of the next frame, if it is complete.
     pub fn next_frame(&mut self) -> io::Result<Option<&[u8]>> {
         let Some(len) = self.buffer[self.start..self.end].first_chunk::<4>() else { return Ok(None) };
         let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= FRAME_LEN_MAX);

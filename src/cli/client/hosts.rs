@@ -5,7 +5,7 @@ use std::fmt;
 use super::error::Error;
 use super::path;
 
-/// The port where ZooKeeper listens when none is said.
+/// ZooKeeper's default client port.
 const PORT_DEFAULT: u16 = 2181;
 
 /// A server to try.
@@ -27,17 +27,17 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// Where to connect, and below which znode the client lives.
+/// The servers to connect to, and the client's chroot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectString {
     /// At least one.
     pub hosts: Vec<HostPort>,
-    /// The path put before all of the client's paths; empty for none.
+    /// The prefix of all the client's paths; empty for none.
     pub chroot: String,
 }
 
 impl ConnectString {
-    /// Reads one.
+    /// Parses `host:port,host:port/chroot`. Ports and chroot are optional.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let (hosts, chroot) = text.find('/').map_or((text, ""), |at| text.split_at(at));
         let chroot = if chroot == "/" { "" } else { chroot };

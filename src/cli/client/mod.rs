@@ -1,25 +1,23 @@
 //! A small blocking ZooKeeper client, for the shell and for tools.
 //!
-//! One background thread owns the connection's life: it connects to one host of the list after the other, opens the session
-//! or goes on with it, reads answers and events, and pings. Callers encode their request, write it themselves and wait for
-//! the answer:
+//! A background thread manages the connection. It tries the hosts in turn, opens or resumes the session, reads
+//! responses and events, and sends pings. Callers encode and write their own requests, then wait for the response:
 //!
 //! ```text
 //!   caller ── frame ──▶ socket ──▶ server          Link: the socket's writing half, one writer at a time
 //!   caller ◀─ answer ── thread ◀── server          State: what waits for an answer, watches, the session
 //! ```
 //!
-//! What holds:
-//! - Requests go out in the order in which they were numbered, and answers come back in that order; anything else from a
-//!   server is a broken connection.
-//! - An event is handed to the listener before any answer that the server sent behind it is handed to its caller.
+//! Guarantees:
+//! - Requests are sent in xid order, and responses arrive in that order. Any other order closes the connection.
+//! - The listener receives an event before any later response reaches its caller.
 //! - Requests fail with [`Error::Unreachable`] if no host can be reached.
-//! - When a connection ends, every request that was on its way ends with `ConnectionLoss`: it may or may not have happened.
-//!   Requests made while there is no connection wait for the present round over the host list.
-//! - A session that expired stays expired; the caller has to make a new client.
-//! - On a new connection to the same session, identities and watches are sent again before anything else.
+//! - When a connection ends, all requests in flight fail with `ConnectionLoss`. They may or may not have been applied.
+//!   Requests submitted while disconnected wait for the current pass over the host list.
+//! - An expired session stays expired. The caller must create a new client.
+//! - After a reconnect, identities and watches are resent before anything else.
 //!
-//! [`pipeline`] is the other way to speak: raw frames, many at once, no thread, for those who generate load.
+//! [`pipeline`] is a lower-level alternative for load generators: raw pipelined frames, without a thread.
 
 mod connection;
 mod error;

@@ -1,4 +1,4 @@
-//! The operations, typed. Paths are the client's: the chroot is put before them here, and taken off again.
+//! Typed operations. The chroot is added to request paths and stripped from response paths here.
 
 use crate::wire::acl::{Acl, AclList};
 use crate::wire::error_code::ErrorCode;
@@ -27,17 +27,17 @@ pub const TTL_MS_MAX: i64 = 0xff_ffff_ffff;
 pub enum CreateMode {
     /// Stays until it is deleted.
     Persistent,
-    /// Goes with the session.
+    /// Deleted when the session ends.
     Ephemeral,
-    /// Stays; its name gets the parent's next number.
+    /// Persistent, with the parent's next sequence number appended to the name.
     PersistentSequential,
-    /// Goes with the session; its name gets the parent's next number.
+    /// Ephemeral, with the parent's next sequence number appended to the name.
     EphemeralSequential,
-    /// Goes some time after its last child went.
+    /// Deleted some time after its last child is deleted.
     Container,
-    /// Goes when it had no child and no change for as many milliseconds.
+    /// Deleted when it has no children and has not changed for this many milliseconds.
     Ttl(i64),
-    /// The same, and its name gets the parent's next number.
+    /// Like `Ttl`, with the parent's next sequence number appended to the name.
     SequentialTtl(i64),
 }
 
@@ -54,7 +54,7 @@ impl CreateMode {
         }
     }
 
-    /// The operation that creates it; `plain` is what ordinary modes use.
+    /// The opcode for this mode. Modes without a special opcode use `plain`.
     const fn op(self, plain: OpCode) -> OpCode {
         match self {
             Self::Container => OpCode::CREATE_CONTAINER,
@@ -79,12 +79,12 @@ impl CreateMode {
     }
 }
 
-/// What an `addWatch` hears of.
+/// The scope of an `addWatch`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AddWatchMode {
-    /// One znode and its list of children, again and again.
+    /// One znode and its list of children.
     Persistent,
-    /// A znode and everything below it, again and again.
+    /// A znode and all its descendants.
     PersistentRecursive,
 }
 
@@ -92,20 +92,20 @@ pub enum AddWatchMode {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]
 pub enum WatcherType {
-    /// Left by `getChildren`.
+    /// Set by `getChildren`.
     Children = 1,
-    /// Left by `getData` or `exists`.
+    /// Set by `getData` or `exists`.
     Data = 2,
     /// All of them.
     Any = 3,
-    /// Left by `addWatch`, for one znode.
+    /// Set by `addWatch`, for one znode.
     Persistent = 4,
-    /// Left by `addWatch`, for a znode and all below it.
+    /// Set by `addWatch`, for a znode and its descendants.
     PersistentRecursive = 5,
 }
 
 impl Client {
-    /// Creates a znode; gives its path, with the number of a sequential one.
+    /// Creates a znode and returns its path, including any sequence number.
     pub fn create(
         &self,
         path: &str,
@@ -116,7 +116,7 @@ impl Client {
         self.create_by(mode.op(OpCode::CREATE), path, data, acl, mode).map(|(path, _)| path)
     }
 
-    /// Creates a znode; gives its path and stat.
+    /// Creates a znode and returns its path and stat.
     pub fn create2(
         &self,
         path: &str,
@@ -137,7 +137,7 @@ impl Client {
         mode: CreateMode,
     ) -> Result<(String, Option<Stat>), Error> {
         if mode.is_sequential() {
-            // The number that will come behind it makes "/a/" a good path.
+            // "/a/" is valid here, because the server appends a sequence number.
             path::validate(&format!("{path}1"))?;
         } else {
             path::validate(path)?;
@@ -163,8 +163,8 @@ impl Client {
         self.call(OpCode::DELETE, Some(path), None, |out| request.encode(out)).map(drop)
     }
 
-    /// The stat of a znode; `None` if there is none. With `watch`, the listener hears of the next change of its data, its
-    /// creation or its deletion.
+    /// Returns the stat of a znode, or `None` if it does not exist. With `watch`, the listener is notified of its next
+    /// data change, creation or deletion.
     pub fn exists(&self, path: &str, watch: bool) -> Result<Option<Stat>, Error> {
         path::validate(path)?;
         let request = PathWatchRequest { path: self.server_path(path).into(), watch };
@@ -210,7 +210,7 @@ impl Client {
         Ok(reply::acl_and_stat(&mut Reader::new(&answer.body))?)
     }
 
-    /// Replaces a znode's access control list; `version` is of the list, -1 is any.
+    /// Replaces a znode's ACL. `version` is the expected ACL version, or -1 for any.
     pub fn set_acl(&self, path: &str, acl: &AclList<'_>, version: i32) -> Result<Stat, Error> {
         path::validate(path)?;
         let request = SetAclRequest { path: self.server_path(path).into(), acl: acl.borrowed(), version };
@@ -245,15 +245,14 @@ impl Client {
         Ok(paths.into_iter().map(|path| self.client_path(path)).collect())
     }
 
-    /// Lets the server catch up with the leader: a read behind it sees all that was acknowledged before it.
+    /// Waits for the server to catch up with the leader. A later read sees all writes acknowledged before this call.
     pub fn sync(&self, path: &str) -> Result<(), Error> {
         path::validate(path)?;
         let at = self.server_path(path);
         self.call(OpCode::SYNC, Some(path), None, |out| out.put_ustring(&at)).map(drop)
     }
 
-    /// Does all operations or none. The paths in `ops` are the server's. If one fails, the outcomes say which, and nothing
-    /// has happened.
+    /// Applies all operations or none. If one fails, the outcomes show which. Paths in `ops` must include the chroot.
     pub fn multi(&self, ops: &[MultiOp<'_>]) -> Result<Vec<MultiOutcome>, Error> {
         self.multi_start(ops)?.wait_multi()
     }
@@ -263,7 +262,8 @@ impl Client {
         self.submit(OpCode::MULTI, None, None, |out| encode_multi(ops, out))
     }
 
-    /// Several reads of one state; each outcome is its own. The paths in `ops` are the server's.
+    /// Runs several reads on the same state. Each succeeds or fails independently. Paths in `ops` must include the
+    /// chroot.
     pub fn multi_read(&self, ops: &[MultiOp<'_>]) -> Result<Vec<MultiOutcome>, Error> {
         let answer = self.call(OpCode::MULTI_READ, None, None, |out| encode_multi(ops, out))?;
         Ok(reply::multi(&mut Reader::new(&answer.body))?)
@@ -274,7 +274,7 @@ impl Client {
         MultiOp::Delete(PathVersionRequest { path: self.server_path(path).into(), version })
     }
 
-    /// Leaves a watch that stays.
+    /// Sets a persistent watch.
     pub fn add_watch(&self, path: &str, mode: AddWatchMode) -> Result<(), Error> {
         path::validate(path)?;
         let (number, kind) = match mode {
@@ -298,8 +298,8 @@ impl Client {
         }
     }
 
-    /// Removes watches, on the server and here; `locally` also when the server cannot be asked. The listener hears of each
-    /// removal before this returns.
+    /// Removes watches on the server and in the client. With `locally`, removes them in the client even if the request
+    /// fails. The listener is notified of each removal before this returns.
     pub fn remove_watches(&self, path: &str, kind: WatcherType, locally: bool) -> Result<(), Error> {
         path::validate(path)?;
         let at = self.server_path(path);
@@ -323,8 +323,8 @@ impl Client {
         Ok(reply::who_am_i(&mut Reader::new(&answer.body))?)
     }
 
-    /// Changes the ensemble: servers that join and ids that leave, or all new members; `version` is that of the present
-    /// configuration, -1 any. Gives the new configuration.
+    /// Changes the ensemble, either incrementally (joining servers, leaving ids) or with a full member list. `version`
+    /// is the expected configuration version, or -1 for any. Returns the new configuration.
     pub fn reconfig(
         &self,
         joining: Option<&str>,

@@ -1,10 +1,10 @@
-//! What may be a path, said before anything is sent (Apache's `PathUtils.validatePath`, whose messages scripts know).
+//! Client-side path validation. The messages match Apache's `PathUtils.validatePath`, because scripts rely on them.
 //!
 //! Positions count UTF-16 units, as Java's do.
 
 use super::error::Error;
 
-/// Whether `path` can name a znode.
+/// Checks that `path` is a valid znode path.
 pub fn validate(path: &str) -> Result<(), Error> {
     let invalid = |message: &str| Err(Error::InvalidPath(message.to_owned()));
     if path.is_empty() {
@@ -27,7 +27,7 @@ pub fn validate(path: &str) -> Result<(), Error> {
     }
 }
 
-/// What is wrong with an absolute path and where.
+/// Returns the first problem in an absolute path, and its position.
 fn reason(path: &str) -> Option<(&'static str, usize)> {
     let mut at = 0;
     for name in path[1..].split('/') {
@@ -46,7 +46,7 @@ fn reason(path: &str) -> Option<(&'static str, usize)> {
     None
 }
 
-/// The first character of `name` that no znode's name may hold, with its offset.
+/// Finds the first forbidden character in `name`, and returns its offset and the reason.
 fn bad_character(name: &str) -> Option<(usize, &'static str)> {
     name.encode_utf16().enumerate().find_map(|(offset, unit)| match unit {
         0 => Some((offset, "null character not allowed")),

@@ -1,7 +1,7 @@
-//! Raw requests, many at once: for those who generate load or have to say exactly what goes out.
+//! Raw pipelined requests, for load generators and callers that need exact control over the bytes sent.
 //!
-//! No thread, no reconnection, no watches: push requests, send them with one write, read what has come with one read. Answers
-//! come in the order of the requests; events come between them.
+//! There is no thread, reconnection or watch tracking. The caller pushes requests, sends them with one write and
+//! receives with one read. Responses arrive in request order, interleaved with events.
 //!
 //! ```text
 //!   let mut pipe = Pipeline::connect(&host, None, Duration::from_secs(30), None)?;
@@ -37,8 +37,8 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// Connects and opens a session, or goes on with `session`. No read or write takes longer than `timeout`. The session has to be kept
-    /// alive by requests or [`ping`](Self::ping).
+    /// Connects and opens a session, or resumes `session`. Each read and write times out after `timeout`. The caller
+    /// must keep the session alive with requests or [`ping`](Self::ping).
     pub fn connect(
         host: &HostPort,
         tls: Option<&Connector>,
@@ -85,7 +85,7 @@ impl Pipeline {
         }
     }
 
-    /// The session and its password, to go on with it on another connection.
+    /// The session id and password, for resuming the session on another connection.
     pub const fn session(&self) -> (SessionId, Password) {
         (self.session, self.password)
     }
@@ -100,7 +100,7 @@ impl Pipeline {
         self.outstanding
     }
 
-    /// Adds a request to what the next [`send`](Self::send) writes.
+    /// Queues a request for the next [`send`](Self::send).
     pub fn push(&mut self, op: OpCode, fill: impl FnOnce(&mut Vec<u8>)) -> Xid {
         let xid = Xid(self.next_xid);
         self.next_xid = self.next_xid.checked_add(1).unwrap_or(1);
@@ -108,7 +108,7 @@ impl Pipeline {
         xid
     }
 
-    /// Adds a ping, whose answer is not told of.
+    /// Queues a ping. Its response is not passed to the caller.
     pub fn ping(&mut self) {
         self.push_as(Xid::PING, OpCode::PING, |_| {});
     }
@@ -121,15 +121,15 @@ impl Pipeline {
         self.outstanding += 1;
     }
 
-    /// Writes all that was pushed.
+    /// Writes all queued requests.
     pub fn send(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.out)?;
         self.out.clear();
         Ok(())
     }
 
-    /// Waits for bytes, once, and hands over every whole answer and event: its header and its body. Returns how many answers
-    /// there were (events and pings are none).
+    /// Does one blocking read, and passes the header and body of each complete response or event to `each`. Returns the
+    /// number of responses, excluding events and pings.
     pub fn receive(&mut self, mut each: impl FnMut(&ReplyHeader, &[u8])) -> io::Result<usize> {
         if self.frames.fill(&mut self.stream)? == 0 {
             return Err(ErrorKind::UnexpectedEof.into());

@@ -1,4 +1,4 @@
-//! The bodies of answers, as a client reads them.
+//! Decoding of response bodies.
 
 use crate::wire::acl::{Acl, AclList};
 use crate::wire::error_code::ErrorCode;
@@ -7,7 +7,7 @@ use crate::wire::multi::MultiHeader;
 use crate::wire::op::OpCode;
 use crate::wire::stat::Stat;
 
-/// What became of one operation of a multi or multiRead.
+/// The result of one operation in a multi or multiRead.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MultiOutcome {
     /// `create`: the path, with the number of a sequential znode. The stat comes with all but the plain `create`.
@@ -22,7 +22,8 @@ pub enum MultiOutcome {
     Data(Option<Vec<u8>>, Stat),
     /// `getChildren`.
     Children(Vec<String>),
-    /// It failed, or a neighbour did ([`ErrorCode::RUNTIME_INCONSISTENCY`] and [`ErrorCode::OK`], which was undone).
+    /// This operation failed, or another one did. In the latter case the code is [`ErrorCode::RUNTIME_INCONSISTENCY`],
+    /// or [`ErrorCode::OK`] if this operation was rolled back.
     Failed(ErrorCode),
 }
 
@@ -55,12 +56,10 @@ pub(super) fn strings(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeErro
     Ok(reader.ustrings()?.into_iter().map(std::borrow::Cow::into_owned).collect())
 }
 
-/// Data and stat.
 pub(super) fn data_and_stat(reader: &mut Reader<'_>) -> Result<(Option<Vec<u8>>, Stat), DecodeError> {
     Ok((reader.buffer()?.map(<[u8]>::to_vec), Stat::decode(reader)?))
 }
 
-/// An access control list and the stat behind it.
 pub(super) fn acl_and_stat(reader: &mut Reader<'_>) -> Result<(Vec<Acl<'static>>, Stat), DecodeError> {
     let list = AclList::decode(reader)?;
     let entries = list.iter().map(|entry| Acl { perms: entry.perms, id: entry.id.into_owned() }).collect();

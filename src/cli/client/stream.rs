@@ -1,4 +1,4 @@
-//! One connection's bytes, plain or with TLS.
+//! A blocking byte stream, plain or with TLS.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -9,25 +9,25 @@ use super::hosts::HostPort;
 use crate::tls::session::Taken;
 use crate::tls::{Connector, Session};
 
-/// Bytes that one read of a socket with TLS may bring.
+/// Buffer size for reading TLS records.
 const READ_LEN: usize = 32 << 10;
 
-/// A socket, with a TLS session on it or without one.
+/// A socket with an optional TLS session.
 ///
-/// One thread may read while another writes, each with its own [clone](Self::try_clone). The TLS session is locked while it seals and opens
-/// records, and never while a socket is waited for: a server that does not read must not keep its answers from being read.
+/// One thread may read while another writes, each with its own [clone](Self::try_clone). The TLS session is locked to
+/// encrypt and decrypt, but not while waiting for the socket. A blocked write must not prevent reading responses.
 #[derive(Debug)]
 pub struct Stream {
     socket: TcpStream,
     tls: Option<Arc<Mutex<Session>>>,
-    /// What came and was not read yet.
+    /// Decrypted bytes that have not been read yet.
     opened: Vec<u8>,
     read: usize,
 }
 
 impl Stream {
-    /// Connects to the first address of the host that answers, and makes the TLS handshake, if there is to be one. Each read and write may
-    /// take as long as `wait`.
+    /// Connects to the host's first reachable address, and performs the TLS handshake if `tls` is set. Each read and
+    /// write times out after `wait`.
     pub fn connect(host: &HostPort, wait: Duration, tls: Option<&Connector>) -> io::Result<Self> {
         let socket = connect(host, wait)?;
         socket.set_nodelay(true)?;
@@ -66,7 +66,7 @@ impl Stream {
         }
     }
 
-    /// Tells the server why the connection ends, if it still listens.
+    /// Sends the TLS alert, best effort, so that the server learns the reason.
     fn send_alert(&mut self, session: &mut Session) {
         let mut alert = Vec::new();
         session.unsent(&mut alert);
@@ -78,7 +78,7 @@ impl Stream {
         Ok(Self { socket: self.socket.try_clone()?, tls: self.tls.clone(), opened: Vec::new(), read: 0 })
     }
 
-    /// The socket, for its options and its end.
+    /// The underlying socket, for setting options and for shutdown.
     pub const fn socket(&self) -> &TcpStream {
         &self.socket
     }

@@ -1,7 +1,7 @@
-//! The watches that this client left, so that they can be left again on a new connection.
+//! Tracks the client's watches, so that they can be restored after a reconnect.
 //!
-//! A mirror of what the server holds for the session's connection: one-shot watches go when their event comes, persistent
-//! ones stay until they are removed. Paths are the server's (the chroot is before them).
+//! This mirrors the server's watches for the connection. One-shot watches are dropped when they fire, and persistent
+//! ones stay until removed. Paths include the chroot.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use crate::wire::watch_event::EventType;
 /// How many bytes of paths one `setWatches2` carries at most, so that it stays far below `jute.maxbuffer` (ZOOKEEPER-706).
 const SET_WATCHES_LEN_MAX: usize = 128 << 10;
 
-/// A table of watches.
+/// Selects one of the watch tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WatchKind {
     /// `getData`, or `exists` on a znode that was there.
@@ -40,7 +40,6 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// None.
     pub(super) const fn new() -> Self {
         Self {
             data: BTreeSet::new(),
@@ -51,7 +50,6 @@ impl Watches {
         }
     }
 
-    /// Notes a watch.
     pub(super) fn add(&mut self, kind: WatchKind, path: String) {
         self.table(kind).insert(path);
     }
@@ -83,7 +81,7 @@ impl Watches {
         }
     }
 
-    /// Forgets the watches of this type at `path`; says which events tell so.
+    /// Removes the watches of this type at `path`, and returns the removal events.
     pub(super) fn remove(&mut self, kind: WatcherType, path: &str) -> Vec<EventType> {
         let any = kind == WatcherType::Any;
         let mut events = Vec::new();
@@ -104,7 +102,7 @@ impl Watches {
         events
     }
 
-    /// The requests that leave all of them again, for a client that has seen everything up to `relative_zxid`.
+    /// Builds the requests that restore all watches, for a client that has seen everything up to `relative_zxid`.
     pub(super) fn set_watches(&self, relative_zxid: Zxid) -> Vec<SetWatchesRequest<'_>> {
         let empty = || SetWatchesRequest {
             relative_zxid,

@@ -1,4 +1,4 @@
-//! What a command found, twice: as text in zkCli's form, and as the fields of a JSON object (`--json`).
+//! A command's result in two forms: zkCli's text, and the fields of a JSON object (`--json`).
 
 use std::fmt::Display;
 
@@ -19,7 +19,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// About this znode.
+    /// Starts an answer with a `path` field.
     pub(super) fn of(path: &str) -> Self {
         Self::default().field("path", path)
     }
@@ -70,7 +70,7 @@ impl Answer {
         )
     }
 
-    /// Adds an access control list to both.
+    /// Adds an ACL to the text and to the object.
     pub(super) fn acl(self, entries: &[Acl<'_>]) -> Self {
         let answer = if entries.is_empty() { self } else { self.line(print::acl(entries)) };
         let entry = |entry: &Acl<'_>| {
@@ -80,12 +80,12 @@ impl Answer {
         answer.field("acl", entries.iter().map(entry).collect::<Vec<_>>())
     }
 
-    /// The lines, each with its end; empty if the command prints nothing.
+    /// The text, including line endings; empty if the command prints nothing.
     pub(super) fn text(&self) -> &[u8] {
         &self.text
     }
 
-    /// The object of the command that was called by this name.
+    /// Returns the JSON object, with the command's name added.
     pub(super) fn into_json(self, command: &str) -> Value {
         let mut object = self.fields;
         object.insert("command".to_owned(), command.into());

@@ -1,4 +1,4 @@
-//! The shell's command line: zkCli's own, with its one-dash options, and then a command that may have options of its own.
+//! The shell's command line: zkCli's single-dash options, then an optional command with its own options.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use clap::Args;
 use super::super::args::parse_setting;
 use super::super::client_tls::TlsArgs;
 
-/// Where zkCli connects when nothing is said.
+/// zkCli's default server.
 const SERVER_DEFAULT: &str = "localhost:2181";
 
 /// The session timeout that zkCli asks for.
@@ -67,7 +67,7 @@ pub struct ShellArgs {
     pub words: Vec<String>,
 }
 
-/// What the words mean.
+/// The parsed command line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Invocation {
     pub(super) server: String,
@@ -82,8 +82,8 @@ pub(super) struct Invocation {
 }
 
 impl Invocation {
-    /// Reads the words as `ZooKeeperMain` does: options, then from the first word without a dash on the command. Unlike it,
-    /// unknown options are errors. Two dashes are as good as one.
+    /// Parses like `ZooKeeperMain`: options come first, and the first word without a dash starts the command. Unlike
+    /// there, unknown options are errors. Options may have one or two dashes.
     pub(super) fn parse(words: &[String]) -> Result<Self, String> {
         let mut invocation = Self {
             server: SERVER_DEFAULT.to_owned(),
@@ -153,7 +153,7 @@ impl Invocation {
         Ok(Some(()))
     }
 
-    /// `--json` may also stand behind the command, none of which has such an option.
+    /// Also accepts `--json` after the command. No command has an option with that name.
     fn take_json_option(&mut self) {
         let end = self.command.iter().position(|word| word == "--").unwrap_or(self.command.len());
         if let Some(at) = self.command[..end].iter().position(|word| word == "--json") {

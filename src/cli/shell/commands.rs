@@ -1,6 +1,6 @@
-//! The commands that talk to the server, each with zkCli's syntax, words and habits (Apache's package `cli`).
+//! The commands that contact the server, with zkCli's syntax, messages and behavior (Apache's package `cli`).
 //!
-//! Where zkCli ends with a stack trace (a version that is no number), a command here says what is wrong and fails.
+//! Where zkCli exits with a stack trace, as for a non-numeric version, these commands fail with an error message.
 
 use std::collections::VecDeque;
 
@@ -19,15 +19,15 @@ use crate::wire::acl::AclList;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::multi::MultiOp;
 
-/// How many operations one multi of `deleteall` carries unless told otherwise, and how many such multis are on their way at
-/// one time (Apache's `ZKUtil.deleteInBatch`).
+/// Default number of operations per multi in `deleteall`, and the number of multis in flight (Apache's
+/// `ZKUtil.deleteInBatch`).
 const DELETE_BATCH_DEFAULT: usize = 1000;
 const DELETE_BATCHES_IN_FLIGHT_MAX: usize = 10;
 
 /// Why a command failed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Failure {
-    /// In the words for the user.
+    /// The message for the user.
     pub(super) message: String,
     /// ZooKeeper's number of the error, if it has one.
     pub(super) code: Option<ErrorCode>,
@@ -45,7 +45,7 @@ impl From<&str> for Failure {
     }
 }
 
-/// As Apache's `CliWrapperException` puts it.
+/// Uses the messages of Apache's `CliWrapperException`.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let Error::Keeper { code, path } = &error else {
@@ -77,16 +77,14 @@ impl From<Error> for Failure {
     }
 }
 
-/// What a command works with.
 pub(super) struct Context<'a> {
     pub(super) client: &'a Client,
     pub(super) screen: &'a Screen,
 }
 
-/// A command.
 pub(super) struct Command {
     pub(super) name: &'static str,
-    /// What follows the name, as zkCli's usage has it.
+    /// The arguments, as in zkCli's usage text.
     pub(super) syntax: &'static str,
     options: &'static [OptionSpec],
     words_min: usize,
@@ -94,12 +92,11 @@ pub(super) struct Command {
 }
 
 impl Command {
-    /// The line that tells how to use it.
     pub(super) fn usage(&self) -> String {
         format!("{} {}", self.name, self.syntax)
     }
 
-    /// Runs it with the words behind its name.
+    /// `line` holds the words after the command's name.
     pub(super) fn run(&self, context: &Context<'_>, line: &[String]) -> Result<Answer, Failure> {
         let parsed = Parsed::parse(self.options, line)?;
         if parsed.words.len() < self.words_min {
@@ -114,7 +111,7 @@ const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members serve
 const ADD_WATCH_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - default is \
                                 PERSISTENT_RECURSIVE";
 
-/// All of them, in the order of the usage.
+/// In the order of the usage text.
 pub(super) const COMMANDS: &[Command] = &[
     Command { name: "addWatch", syntax: ADD_WATCH_SYNTAX, options: &[value("m")], words_min: 1, run: add_watch },
     Command { name: "addauth", syntax: "scheme auth", options: &[], words_min: 1, run: add_auth },
@@ -330,8 +327,8 @@ fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, Failure> {
     Ok(tree)
 }
 
-/// Visits the znodes at and below `root`: a znode, all its children in order, then what is below each of them. What goes away
-/// meanwhile is passed over.
+/// Visits `root` and its descendants: a znode, all its children in order, then the subtree of each child. Skips znodes
+/// that are deleted meanwhile.
 pub(super) fn depth_first(
     client: &Client,
     root: &str,
@@ -340,7 +337,7 @@ pub(super) fn depth_first(
 ) -> Result<(), Failure> {
     client.get_data(root, watch)?;
     visit(root)?;
-    // The stack holds what is to be listed, the next one last.
+    // Znodes whose children still have to be listed, with the next one on top.
     let mut stack = vec![root.to_owned()];
     while let Some(path) = stack.pop() {
         let mut children = match client.get_children(&path, watch) {
@@ -361,7 +358,7 @@ pub(super) fn join(parent: &str, child: &str) -> String {
     if parent == "/" { format!("/{child}") } else { format!("{parent}/{child}") }
 }
 
-/// Whether to leave a watch: `-w`, or a second word as of old, which is complained about.
+/// Whether to set a watch: with `-w`, or with the deprecated second argument, which prints a warning.
 fn wants_watch(context: &Context<'_>, parsed: &Parsed, name: &str, options: &str) -> bool {
     if parsed.words.len() > 1 {
         context.screen.complain(format!(
@@ -462,7 +459,7 @@ fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         let stat = context.client.set_acl(path, &acl, version)?;
         return Ok(Answer::of(path).stat(&stat, parsed.has("s")));
     }
-    // The visit goes on after a refusal, and the command fails in the end.
+    // Continue after an error from the server, and fail at the end.
     let mut first_refusal = None;
     depth_first(context.client, path, false, &mut |path| match context.client.set_acl(path, &acl, version) {
         Ok(_) => Ok(()),

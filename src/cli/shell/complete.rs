@@ -1,4 +1,4 @@
-//! What the line editor asks while a line is typed: completions (commands, and paths of znodes), and where to keep the line.
+//! Line editor hooks: completion of commands and znode paths, and tracking of the current line.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::super::client::{Client, ConnectionState};
 use super::command_names;
 use super::screen::Screen;
 
-/// Completes with what the server has at this moment.
+/// Completes paths by querying the server.
 pub(super) struct Completer {
     client: Arc<Client>,
     screen: Arc<Screen>,
@@ -27,7 +27,7 @@ impl Completer {
     }
 }
 
-/// The word that ends at the cursor and where it starts, and what could stand in its place.
+/// Returns the start of the word that ends at the cursor, and its completions.
 fn candidates(line: &str, children: impl FnOnce(&str) -> Vec<String>) -> (usize, Vec<String>) {
     let start = line.rfind(char::is_whitespace).map_or(0, |at| at + 1);
     let word = &line[start..];
@@ -48,7 +48,7 @@ impl rustyline::completion::Completer for Completer {
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
         Ok(candidates(&line[..pos], |parent| {
-            // Without a connection there is nothing to complete with, and no reason to wait for one.
+            // Do not block completion while disconnected.
             let connected =
                 matches!(self.client.state(), ConnectionState::Connected | ConnectionState::ConnectedReadOnly);
             if !connected {
@@ -59,7 +59,8 @@ impl rustyline::completion::Completer for Completer {
     }
 }
 
-/// There are no hints. The editor asks for one after each change of the line, which tells the screen what an event has to restore.
+/// Provides no hints. The editor calls this after each edit, so it records the line that the screen must redraw after
+/// an event.
 impl Hinter for Completer {
     type Hint = String;
 
@@ -69,7 +70,7 @@ impl Hinter for Completer {
     }
 }
 
-/// Nothing is highlighted. The editor asks after each move of the cursor, too.
+/// Highlights nothing. The editor also calls this after each cursor move, so it records the cursor position.
 impl Highlighter for Completer {
     fn highlight_char(&self, line: &str, pos: usize, _: CmdKind) -> bool {
         self.screen.line_changed(line, pos);

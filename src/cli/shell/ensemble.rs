@@ -21,7 +21,7 @@ pub(super) fn config(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     Ok(answer.stat(&stat, parsed.has("s")))
 }
 
-/// `reconfig`, by members that join and leave, or by all new members.
+/// `reconfig`, either incremental or with a full member list.
 pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let given = |name: &str| parsed.value(name);
     let by_all = given("file").is_some() || given("members").is_some();

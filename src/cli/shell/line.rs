@@ -1,4 +1,4 @@
-//! A typed line into words, as zkCli splits it: at white space, except within a pair of quotes of one kind.
+//! Splits a line into words as zkCli does: at whitespace, except inside matching quotes.
 
 /// The words of `line`. A quote that opens a word and is never closed is left out, as in zkCli.
 pub(super) fn split(line: &str) -> Vec<String> {

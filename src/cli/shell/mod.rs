@@ -1,9 +1,12 @@
-//! `zoo-server shell`: zkCli's commands and syntax, interactive or one command alone.
+//! `zoo-server shell`: zkCli's commands and syntax, interactively or as a single command.
 //!
-//! The words of the answers and of the errors are zkCli's, because scripts read them. Different on purpose: notices and changes of the
-//! connection go to standard error; a command that fails makes a shell that runs it alone (or last) end with code 1 also where zkCli
-//! forgets to; the session is closed at the end, so that ephemeral znodes do not outlive it by a timeout; times are in UTC; `help`
-//! exists.
+//! Output and error messages match zkCli's, because scripts parse them. The deliberate differences are:
+//!
+//! - Notices and connection state changes go to standard error.
+//! - The shell exits with 1 if its only or last command fails, even where zkCli does not.
+//! - The session is closed on exit, so ephemeral znodes do not remain until it times out.
+//! - Times are in UTC.
+//! - There is a `help` command.
 
 mod answer;
 mod args;
@@ -47,7 +50,7 @@ const HISTORY_LINES_MAX: usize = 1000;
 /// How many lines `history` shows before the present one.
 const HISTORY_SHOWN: usize = 10;
 
-/// How the complaint about an unknown command begins.
+/// Prefix of the error for an unknown command.
 const NOT_FOUND: &str = "Command not found";
 
 /// The commands that need no server, with zkCli's usage.
@@ -61,7 +64,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("redo", "cmdno"),
 ];
 
-/// Runs the shell to its end.
+/// Runs the shell and returns its exit code.
 pub fn run(args: &ShellArgs) -> ExitCode {
     let invocation = match Invocation::parse(&args.words) {
         Ok(invocation) => invocation,
@@ -82,7 +85,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
         }
     };
     if !command.is_empty() {
-        // Alone: no words about the end of the session behind the answer.
+        // For a single command, do not print the session's close event after the result.
         shell.last = shell.execute(&command, None);
         screen.set_shows_events(false);
         shell.client.close();
@@ -99,7 +102,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
     shell.last.code()
 }
 
-/// A failure for people, and for programs if they are there.
+/// Prints the error message, and with `--json` also the error object.
 fn show_failure(screen: &Screen, command: &str, failure: &Failure) {
     screen.complain(&failure.message);
     if screen.form() == Form::Json {
@@ -107,7 +110,7 @@ fn show_failure(screen: &Screen, command: &str, failure: &Failure) {
     }
 }
 
-/// How a command ended, which is how the shell ends if it was the last.
+/// The status of a command. The last status determines the exit code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Ending {
     Ok,
@@ -117,7 +120,7 @@ enum Ending {
 }
 
 impl Ending {
-    /// The codes of zkCli, which gives the one that POSIX shells give to an unknown command.
+    /// zkCli's exit codes. Like POSIX shells, it uses 127 for an unknown command.
     fn code(self) -> ExitCode {
         ExitCode::from(match self {
             Self::Ok => 0,
@@ -132,7 +135,7 @@ struct Shell {
     invocation: Invocation,
     screen: Arc<Screen>,
     client: Arc<Client>,
-    /// Every line so far; a line's number is its place.
+    /// All lines so far. A line's number is its index.
     history: Vec<String>,
     last: Ending,
     is_over: bool,
@@ -150,11 +153,12 @@ impl Shell {
         let config = config.max_history_size(HISTORY_LINES_MAX)?.build();
         let mut editor: Editor<Completer, FileHistory> = Editor::with_config(config)?;
         editor.set_helper(Some(Completer::new(Arc::clone(&self.client), Arc::clone(&self.screen))));
-        // What becomes of a Ctrl-D that comes while the terminal is not in raw mode, that is between two lines of a script.
+        // Ctrl-D arrives as Ctrl-@ if it is sent while the terminal is not in raw mode, that is, between two lines of a
+        // script.
         editor.bind_sequence(KeyEvent::new('@', Modifiers::CTRL), Cmd::EndOfFile);
         let history_file = history_file();
         if let Some(file) = &history_file {
-            // There is none the first time.
+            // The file does not exist on the first run.
             let _ = editor.load_history(file);
         }
         while !self.is_over {
@@ -164,7 +168,7 @@ impl Shell {
             self.screen.edit_ends();
             match typed {
                 Ok(line) => {
-                    // Credentials do not belong into a file.
+                    // Keep credentials out of the history file.
                     if !line.trim_start().starts_with("addauth") {
                         editor.add_history_entry(&line)?;
                     }
@@ -206,7 +210,7 @@ impl Shell {
         self.last = self.execute(&words, Some(number));
     }
 
-    /// Runs a command; complains if it fails. `number` is its line's, if it came on a line.
+    /// Runs a command and prints its result or error. `number` is its history index, if it has one.
     fn execute(&mut self, words: &[String], number: Option<usize>) -> Ending {
         let command = words.first().map_or("", String::as_str);
         match self.dispatch(words, number) {
@@ -291,7 +295,7 @@ impl Shell {
         if words.first().is_some_and(|first| first == "redo") {
             return Err("No redoing redos".into());
         }
-        // From now on this line stands for what it redid.
+        // Replace `redo` in the history with the repeated command.
         if let Some(present) = number.and_then(|number| self.history.get_mut(number)) {
             *present = line;
         }
@@ -338,7 +342,7 @@ fn history_file() -> Option<PathBuf> {
     std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".zoo_server_history"))
 }
 
-/// Keeps the history for the next time; it may hold what others should not read. That it cannot be kept is no reason to fail.
+/// Saves the history in a private file, because it may contain sensitive data. Errors are ignored.
 fn save_history(history: &mut FileHistory, file: &PathBuf) {
     let private = OpenOptions::new().create(true).append(true).mode(0o600).open(file);
     if private.is_ok() {

@@ -10,7 +10,7 @@ pub(super) struct OptionSpec {
     pub(super) has_value: bool,
 }
 
-/// An option that is there or not.
+/// An option without a value.
 pub(super) const fn flag(name: &'static str) -> OptionSpec {
     OptionSpec { name, has_value: false }
 }
@@ -20,17 +20,17 @@ pub(super) const fn value(name: &'static str) -> OptionSpec {
     OptionSpec { name, has_value: true }
 }
 
-/// What was on the line, the command's own name left out.
+/// The options and arguments after the command's name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Parsed {
     /// In the order given.
     options: Vec<(&'static str, String)>,
-    /// The words that are no options.
+    /// Positional arguments.
     pub(super) words: Vec<String>,
 }
 
 impl Parsed {
-    /// Reads the words behind the command's name.
+    /// Parses the words after the command's name.
     pub(super) fn parse(specs: &'static [OptionSpec], line: &[String]) -> Result<Self, String> {
         let mut parsed = Self::default();
         let mut line = line.iter();
@@ -93,12 +93,10 @@ impl Parsed {
         self.value(name).is_some()
     }
 
-    /// Its value.
     pub(super) fn value(&self, name: &str) -> Option<&str> {
         self.options.iter().find(|(given, _)| *given == name).map(|(_, value)| value.as_str())
     }
 
-    /// Its value as a number.
     pub(super) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         self.value(name)
             .map(|text| text.parse().map_err(|_| format!("-{name} must be followed by a number, not by {text:?}")))

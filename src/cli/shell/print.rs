@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::wire::acl::{Acl, Id, Perms};
 use crate::wire::stat::Stat;
 
-/// A stat block, without the newline behind its last line.
+/// A stat block, without a trailing newline.
 pub(super) fn stat(stat: &Stat) -> String {
     format!(
         "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\ndataVersion = {}\n\
@@ -51,7 +51,7 @@ pub(super) fn list(words: &[String]) -> String {
     format!("[{}]", words.join(", "))
 }
 
-/// An access control list, two lines an entry, without the newline behind the last.
+/// An ACL with two lines per entry, without a trailing newline.
 pub(super) fn acl(entries: &[Acl<'_>]) -> String {
     let lines: Vec<String> = entries
         .iter()
@@ -68,8 +68,8 @@ pub(super) fn perms(perms: Perms) -> String {
     LETTERS.iter().filter(|(_, bit)| perms.intersects(*bit)).map(|(letter, _)| letter).collect()
 }
 
-/// Reads `scheme:id:perms,...`. Entries of another form and unknown letters are complained about and left out, as in zkCli;
-/// the server refuses a list that has become empty.
+/// Parses `scheme:id:perms,...`. As in zkCli, malformed entries and unknown letters are reported and skipped. The
+/// server rejects the ACL if it ends up empty.
 pub(super) fn parse_acl(text: &str, mut complain: impl FnMut(String)) -> Vec<Acl<'static>> {
     let mut entries = Vec::new();
     for entry in text.split(',') {

@@ -1,5 +1,5 @@
-//! Quotas: znodes below `/zookeeper/quota` that the server reads and keeps the count in (Apache's `Quotas`, `StatsTrack`,
-//! `SetQuotaCommand`, `DelQuotaCommand`, `ListQuotaCommand`).
+//! Quota commands. The server reads limits and tracks usage in znodes below `/zookeeper/quota` (Apache's `Quotas`,
+//! `StatsTrack`, `SetQuotaCommand`, `DelQuotaCommand`, `ListQuotaCommand`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -127,7 +127,7 @@ pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     for child in client.get_children(&at, false)?.0 {
         client.delete(&join(&at, &child), -1)?;
     }
-    // Parents that were made for this quota go with it, up to one that another quota needs.
+    // Remove the parents created for this quota, up to the first that another quota needs.
     while at != ROOT && client.get_children(&at, false)?.0.is_empty() {
         client.delete(&at, -1)?;
         at.truncate(at.rfind('/').unwrap_or(0));
@@ -208,7 +208,7 @@ fn warn_if_exceeded(context: &Context<'_>, limits: &Track, stats_at: &str) -> Re
     Ok(())
 }
 
-/// One quota on the way from the root to a leaf is all that the server knows of.
+/// The server supports only one quota on each path from the root to a leaf.
 fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failure> {
     let own = limits_path(path);
     let checked = depth_first(client, &quota_path(path), false, &mut |at| match at.strip_suffix(LIMITS) {

@@ -1,8 +1,8 @@
-//! Where output goes: shared by the commands and by the client's thread, which prints watch events between them.
+//! Shell output, shared by the commands and the client's thread, which prints watch events.
 //!
 //! Answers and watch events go to standard output; notices and errors to standard error, so that they do not disturb scripts.
 //!
-//! Output that nobody reads any more (a closed pipe) is dropped; the shell ends with its input.
+//! Output to a closed pipe is dropped. The shell exits when its input ends.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -13,10 +13,10 @@ use serde_json::json;
 
 use super::super::client::Event;
 
-/// The line that is being typed. An event is printed in its place, and the line below it again.
+/// The line being typed. An event overwrites it, and the line is redrawn below the event.
 ///
-/// rustyline's own `ExternalPrinter` cannot be used: with it, the editor waits for the next key although it has read several, and a
-/// paste hangs.
+/// rustyline's `ExternalPrinter` cannot be used. With it, the editor waits for another key although it has buffered
+/// several, so pasting hangs.
 struct Edited {
     prompt: String,
     line: String,
@@ -25,7 +25,7 @@ struct Edited {
 }
 
 impl Edited {
-    /// `text` instead of the line, and then the line again, with the cursor where it was.
+    /// Returns output that overwrites the line with `text`, redraws the line and restores the cursor.
     fn with_text_above(&self, text: &str) -> String {
         let behind_cursor = self.line.get(self.pos..).map_or(0, |rest| rest.chars().count());
         let back = if behind_cursor > 0 { format!("\x1b[{behind_cursor}D") } else { String::new() };
@@ -42,7 +42,7 @@ pub(super) enum Form {
     Json,
 }
 
-/// Standard output and error, or what a test puts in their place.
+/// Standard output and standard error, or their substitutes in tests.
 pub(super) struct Screen {
     out: Mutex<Box<dyn Write + Send>>,
     err: Mutex<Box<dyn Write + Send>>,
@@ -53,12 +53,10 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// On standard output and error.
     pub(super) fn standard(form: Form, has_notices: bool) -> Self {
         Self::new(Box::new(io::stdout()), Box::new(io::stderr()), form, has_notices)
     }
 
-    /// On these.
     pub(super) fn new(out: Box<dyn Write + Send>, err: Box<dyn Write + Send>, form: Form, has_notices: bool) -> Self {
         Self {
             out: Mutex::new(out),
@@ -70,7 +68,6 @@ impl Screen {
         }
     }
 
-    /// How answers are written.
     pub(super) const fn form(&self) -> Form {
         self.form
     }
@@ -87,7 +84,7 @@ impl Screen {
         let _ = writeln!(lock(&self.err), "{line}");
     }
 
-    /// A line that is not needed to understand the answer; unless switched off.
+    /// Prints an informational line, unless notices are disabled.
     pub(super) fn notice(&self, line: impl Display) {
         if self.has_notices {
             self.complain(line);
@@ -101,7 +98,7 @@ impl Screen {
         }
     }
 
-    /// An event, unless switched off. Changes of the connection are notices.
+    /// Prints an event, unless events are disabled. Connection state changes are notices.
     pub(super) fn show_event(&self, event: &Event) {
         if !self.shows_events() {
             return;
@@ -123,7 +120,7 @@ impl Screen {
         }
     }
 
-    /// From now on a line is typed behind this prompt.
+    /// Starts tracking the line typed after this prompt.
     pub(super) fn edit_begins(&self, prompt: &str) {
         *lock(&self.edited) = Some(Edited { prompt: prompt.to_owned(), line: String::new(), pos: 0 });
     }

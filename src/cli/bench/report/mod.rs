@@ -1,4 +1,4 @@
-//! The page that lays several runs side by side: one file, with all it needs in it.
+//! A self-contained HTML report that compares several runs.
 
 use std::fs;
 
@@ -12,7 +12,7 @@ const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// What a run's JSON must have for the page to show it.
+/// The fields that the report requires in a result file.
 const FIELDS: [&str; 12] = [
     "name",
     "workload",
@@ -42,7 +42,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// Whether it is a run, and one that this page can show.
+/// Checks the format and the required fields of a result file.
 fn checked(run: Value) -> Result<Value, String> {
     if run["format"] != FORMAT {
         return Err(format!(
@@ -59,7 +59,7 @@ fn checked(run: Value) -> Result<Value, String> {
 fn page(title: &str, runs: Vec<Value>) -> String {
     // Within a script element only "</" and "<!--" could end or confuse it.
     let data = Value::Array(runs).to_string().replace('<', "\\u003c");
-    // Each place is filled once, and what was filled in is not looked at again: data may say "@SCRIPT@".
+    // Substitute in a single pass, because the data may itself contain "@SCRIPT@".
     let mut page = String::new();
     let mut rest = PAGE;
     while let Some((before, after)) = rest.split_once('@') {
