@@ -16,11 +16,11 @@ pub(super) struct TlsArgs {
     #[arg(long)]
     pub(super) tls: bool,
 
-    /// PEM file with the certificates of the authorities that sign servers' certificates (without it, those that the system trusts).
+    /// PEM file with the trusted CA certificates (default: those that the system trusts).
     #[arg(long, value_name = "FILE")]
     pub(super) cacert: Option<PathBuf>,
 
-    /// PEM file with the client's own certificate, and its private key unless --key names that.
+    /// PEM file with the client's certificate, and its private key unless --key is given.
     #[arg(long, value_name = "FILE")]
     pub(super) cert: Option<PathBuf>,
 
@@ -42,12 +42,12 @@ pub(super) struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// What the client needs for TLS; `None`: it connects without.
+    /// Builds the TLS connector, or returns `None` for plaintext.
     ///
     /// # Errors
     /// Says what is wrong with the settings or their files.
     pub(super) fn connector(&self) -> Result<Option<Connector>, String> {
-        // What zkCli.sh passes on to Java.
+        // zkCli.sh passes these variables to Java.
         let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].map(|name| std::env::var(name).unwrap_or_default()).join(" ");
         let settings = self.settings();
         let source =

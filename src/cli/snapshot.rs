@@ -1,4 +1,4 @@
-//! `zoo-server snapshot dump|verify`: what a snapshot holds, and whether it is whole.
+//! `zoo-server snapshot dump|verify`: prints a snapshot, or checks that snapshots are intact.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -15,10 +15,9 @@ use crate::storage::image::ImageRecord;
 use crate::storage::snapshot::SnapshotInfo;
 use crate::wire::session_key::SessionKey;
 
-/// The list number of znodes that anybody may do anything with, which is not written out.
+/// The number of the open ACL, which snapshots do not store.
 const OPEN_LIST: u32 = u32::MAX;
 
-/// Runs one of the two.
 pub(super) fn run(command: &SnapshotCommand) -> ExitCode {
     let mut out = io::BufWriter::new(io::stdout().lock());
     let result = match command {
@@ -32,7 +31,7 @@ pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool
     let target = Target::new(&args.inspect.path)?;
     let mut disk = ReadOnlyFolder::new(&target.folder);
     let data = if args.data { Data::Whole } else { Data::Length };
-    // Snapshots are copies of one tree: without a name, the newest is meant.
+    // All snapshots are versions of the same tree, so dump only the newest unless a file is given.
     let snapshots = target.snapshots(&mut disk)?;
     let snapshot = snapshots.last().expect("there is at least one");
     let file = snapshot.name();
@@ -54,7 +53,7 @@ pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool
 
 fn info_text(info: &SnapshotInfo) -> String {
     format!(
-        "tree at {}, {} znodes, {} sessions, {} lists, digest {:x}",
+        "tree at {}, {} znodes, {} sessions, {} ACLs, digest {:x}",
         info.zxid, info.znodes, info.sessions, info.acls, info.digest
     )
 }
@@ -77,7 +76,7 @@ fn item_text(file: &str, item: &SnapshotItem<'_>, data: Data) -> String {
             let list = if *list == OPEN_LIST { "open".to_owned() } else { list.to_string() };
             format!("znode {path:?} {} list {list} {}", describe::data_text(*bytes, data), describe::stat_text(stat))
         }
-        SnapshotItem::Whole { len } => format!("{file}: whole, {len} bytes"),
+        SnapshotItem::Whole { len } => format!("{file}: intact, {len} bytes"),
         SnapshotItem::Damaged { offset, what } => format!("{file}: DAMAGED at {offset}: {what}"),
     }
 }
@@ -154,8 +153,8 @@ pub(super) fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, P
         }
         let info = header.map(|info| format!(": {}", info_text(&info))).unwrap_or_default();
         match damage {
-            None if whole => writeln!(out, "{file}{info}, whole")?,
-            None => writeln!(out, "{file}{info}, NOT WHOLE")?,
+            None if whole => writeln!(out, "{file}{info}, intact")?,
+            None => writeln!(out, "{file}{info}, INCOMPLETE")?,
             Some((offset, what)) => writeln!(out, "{file}{info}, DAMAGED at {offset}: {what}")?,
         }
     }

@@ -1,4 +1,4 @@
-//! What came of a run: as a table for people, as JSON, as percentile files.
+//! The result of a run, as a table, as JSON and as percentile files.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use super::stages::{self, Told};
 /// The format of the JSON.
 pub(super) const FORMAT: &str = "zoo-bench-1";
 
-/// Steps of a percentile plot between one half of what remains and the next, as HdrHistogram's own files have them.
+/// Percentile steps per halving of the distance to 100 %, as in HdrHistogram's own files.
 const TICKS_PER_HALF: u32 = 5;
 
 /// One second of the measured time.
@@ -28,7 +28,6 @@ pub(super) struct Moment {
     pub(super) max_us: f64,
 }
 
-/// See the file's page.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) name: String,
@@ -37,11 +36,11 @@ pub(super) struct Outcome {
     pub(super) servers: Vec<String>,
     /// Seconds since 1970.
     pub(super) started: u64,
-    /// Measured.
+    /// Duration of the measurement.
     pub(super) seconds: f64,
     pub(super) operations: u64,
     pub(super) all: Histogram<u64>,
-    /// How many kinds of operations are in it.
+    /// Number of operation types in `all`.
     pub(super) headline_count: usize,
     pub(super) by_operation: BTreeMap<Op, Histogram<u64>>,
     pub(super) timeline: Vec<Moment>,
@@ -49,9 +48,9 @@ pub(super) struct Outcome {
     pub(super) lateness: Option<Histogram<u64>>,
     pub(super) sent_bytes: u64,
     pub(super) received_bytes: u64,
-    /// Processor time of this tool in the measured time and its warm-up, as a share of one core.
+    /// CPU time of the generator during warm-up and measurement, as a fraction of one core.
     pub(super) generator_cores: f64,
-    /// What the servers tell of their stages; empty if they were not asked.
+    /// Stage latencies from the servers; empty if not requested.
     pub(super) stages: Vec<Told>,
 }
 
@@ -128,7 +127,6 @@ impl Outcome {
         })
     }
 
-    /// For people.
     pub(super) fn to_table(&self) -> String {
         let mut text = String::new();
         let out = &mut text;
@@ -158,7 +156,7 @@ impl Outcome {
             let (p99, max) = (lateness.value_at_quantile(0.99), lateness.max());
             let _ = writeln!(
                 out,
-                "\nRequests were written {} after they were due at p99, {} at most (it is in their latency).",
+                "\nSend delay after the due time: {} at p99, {} at most (included in the latencies).",
                 time(p99),
                 time(max)
             );
@@ -167,13 +165,13 @@ impl Outcome {
         if self.faults.unsent > 0 {
             let _ = writeln!(
                 out,
-                "\n{} requests were due and never made, because so many were outstanding already: the rate is more than is \
-                 carried.\nThey are in the latencies with the time that they had waited.",
+                "\n{} requests were due but never sent, because too many were outstanding: the rate is too \
+                 high.\nThe latencies include the time that they waited.",
                 grouped(self.faults.unsent)
             );
         }
         if self.faults.count() > 0 {
-            let _ = writeln!(out, "\nNOT GOOD:");
+            let _ = writeln!(out, "\nFAILURES:");
             for (name, count) in self.faults.errors_by_name() {
                 let _ = writeln!(out, "  {count:>12}  {name}");
             }
@@ -347,13 +345,13 @@ mod tests {
     #[test]
     fn people_see_what_went_wrong() {
         let mut outcome = outcome();
-        assert!(!outcome.to_table().contains("NOT GOOD"));
+        assert!(!outcome.to_table().contains("FAILURES"));
         outcome.faults.wrong = 3;
         outcome.faults.examples.push("get: not its data".to_owned());
         outcome.faults.unsent = 7;
         let table = outcome.to_table();
         assert!(table.contains("3  wrong answers") && table.contains("e.g. get: not its data"), "{table}");
-        assert!(table.contains("7 requests were due and never made"), "{table}");
+        assert!(table.contains("7 requests were due but never sent"), "{table}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The workloads that send requests on open connections: what they ask, and what the answers have to be.
+//! Workloads that send requests on open connections, and the checks of their responses.
 
 use super::args::{LoadArgs, Workload};
 use super::connection::{Connection, Op, Slot};
@@ -11,24 +11,24 @@ use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, PathVersionRequest, PathWatchRequest, SetDataRequest};
 use crate::wire::stat::Stat;
 
-/// Where a stat has the data's last transaction, the version and the length of the data.
+/// Byte offsets of fields in an encoded stat.
 const STAT_MZXID: usize = 8;
 const STAT_VERSION: usize = 32;
 const STAT_DATA_LENGTH: usize = 52;
 const STAT_NUM_CHILDREN: usize = 56;
 
-/// Before each result of a multi: what it is of, whether it is the end, an error.
+/// Length of the header before each result of a multi: opcode, done flag, error code.
 const MULTI_HEADER: usize = 9;
 
 /// Flags of a create, as Apache's `CreateMode` numbers them.
 pub(super) const PERSISTENT: i32 = 0;
 pub(super) const EPHEMERAL: i32 = 1;
 
-/// Where znodes are, as templates: what the options say of them.
+/// Path and data templates for the znodes of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     pub(super) root: String,
-    /// Below the root, for this run alone.
+    /// A path below the root that only this run uses.
     pub(super) scratch: String,
     pub(super) pattern: Pattern,
 }
@@ -39,7 +39,7 @@ impl Layout {
         Self { scratch: format!("{root}/{scratch}"), root, pattern: Pattern::new(args.data as usize) }
     }
 
-    /// A key, its number a place.
+    /// The path of a key. Placeholder 0 is its number.
     pub(super) fn key(&self) -> String {
         format!("{}/k{}", self.root, PLACES[0])
     }
@@ -49,28 +49,28 @@ impl Layout {
         self.key().replace(PLACES[0], std::str::from_utf8(&digits(number)).expect("digits are ASCII"))
     }
 
-    /// A child of a key; its number is place 1.
+    /// The path of a key's child. Placeholder 1 is its number.
     pub(super) fn key_child(&self) -> String {
         format!("{}/c{}", self.key(), PLACES[1])
     }
 
-    /// A znode that is there to be deleted; its number is place 0.
+    /// The path of a znode for the delete workload. Placeholder 0 is its number.
     pub(super) fn stock(&self) -> String {
         format!("{}/n{}", self.scratch, PLACES[0])
     }
 
-    /// A connection's own parent; its number is place 0.
+    /// The path of a connection's parent znode. Placeholder 0 is its number.
     pub(super) fn parent(&self) -> String {
         format!("{}/{}", self.scratch, PLACES[0])
     }
 
-    /// A znode below such a parent; its number is place 1.
+    /// The path of a znode below a connection's parent. Placeholder 1 is its number.
     pub(super) fn child(&self) -> String {
         format!("{}/{}", self.parent(), PLACES[1])
     }
 }
 
-/// A create; the data's number is that of `place`.
+/// A create request whose data contains placeholder `place`.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, flags: i32) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
@@ -97,7 +97,7 @@ pub(super) fn read(op: OpCode, path: &str, watch: bool) -> Template {
     Template::new(op, |out| PathWatchRequest { path: path.into(), watch }.encode(out))
 }
 
-/// So many setData in one.
+/// A multi with `ops` setData operations.
 fn multi(path: &str, pattern: &Pattern, ops: u32) -> Template {
     let data = pattern.with_place(0);
     let set = MultiOp::SetData(SetDataRequest { path: path.into(), data: Some(&data), version: -1 });
@@ -106,7 +106,7 @@ fn multi(path: &str, pattern: &Pattern, ops: u32) -> Template {
     Template::new(OpCode::MULTI, |out| encode_multi(&ops, out)).renumbered(gaps_each)
 }
 
-/// One thread's share of such a workload.
+/// One thread's share of the workload.
 #[derive(Debug)]
 pub(super) struct Requests {
     workload: Workload,
@@ -123,7 +123,7 @@ pub(super) struct Requests {
     delete: Template,
     /// The keys of one multi.
     numbers: Vec<u32>,
-    /// The path that a create has to answer with, but for the numbers at its end.
+    /// The expected path in a create response, without the trailing numbers.
     child_head: Vec<u8>,
 }
 
@@ -151,32 +151,32 @@ impl Requests {
 
     fn check_get(&self, key: u32, body: &[u8]) -> Result<(), &'static str> {
         let Some((data, stat)) = split_buffer(body) else {
-            return Err("an answer that cannot be read");
+            return Err("malformed response");
         };
         if stat.len() != Stat::LEN {
-            return Err("an answer that cannot be read");
+            return Err("malformed response");
         }
-        if self.pattern.is_of(data, key) { Ok(()) } else { Err("not the data that this key has") }
+        if self.pattern.is_of(data, key) { Ok(()) } else { Err("wrong data for this key") }
     }
 
     fn check_stat(&self, stat: &[u8]) -> Result<(), &'static str> {
         if stat.len() != Stat::LEN {
-            return Err("an answer that cannot be read");
+            return Err("malformed response");
         }
         if i32_at(stat, STAT_DATA_LENGTH) as usize == self.pattern.len() {
             Ok(())
         } else {
-            Err("a stat with another length of data")
+            Err("wrong dataLength in stat")
         }
     }
 
     fn check_set(&self, zxid: i64, stat: &[u8]) -> Result<(), &'static str> {
         self.check_stat(stat)?;
         if i32_at(stat, STAT_VERSION) < 1 {
-            return Err("a stat whose version says that nothing was set");
+            return Err("version in stat was not incremented");
         }
         if i64_at(stat, STAT_MZXID) > zxid {
-            return Err("a stat from after its own transaction");
+            return Err("mzxid in stat is newer than the zxid of the response");
         }
         Ok(())
     }
@@ -185,23 +185,23 @@ impl Requests {
         // Each name is a letter and the digits of a number.
         let names_len = 4 + self.children as usize * (4 + 1 + DIGITS);
         if body.len() != names_len + Stat::LEN || i32_at(body, 0) as u32 != self.children {
-            return Err("not the children that this key has");
+            return Err("wrong children for this key");
         }
         if i32_at(&body[names_len..], STAT_NUM_CHILDREN) as u32 == self.children {
             Ok(())
         } else {
-            Err("a stat with another number of children")
+            Err("wrong numChildren in stat")
         }
     }
 
     fn check_multi(&self, zxid: i64, body: &[u8]) -> Result<(), &'static str> {
         let each = MULTI_HEADER + Stat::LEN;
         if body.len() != self.numbers.len() * each + MULTI_HEADER {
-            return Err("a multi of which an operation failed, or an answer that cannot be read");
+            return Err("failed operation in multi, or malformed response");
         }
         for result in body[..self.numbers.len() * each].chunks_exact(each) {
             if i32_at(result, 0) != OpCode::SET_DATA.0 {
-                return Err("a multi of which an operation failed");
+                return Err("failed operation in multi");
             }
             self.check_set(zxid, &result[MULTI_HEADER..])?;
         }
@@ -224,7 +224,7 @@ pub(super) fn check_path(head: &[u8], connection: u32, number: u32, body: &[u8])
                     && tail[DIGITS + 1..] == digits(number)
             })
     });
-    if is_right { Ok(()) } else { Err("not the path that was asked for") }
+    if is_right { Ok(()) } else { Err("created path differs from the requested path") }
 }
 
 impl Work for Requests {
@@ -255,7 +255,7 @@ impl Work for Requests {
                     if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
                 let slot = Slot { since, key: connection.counter, op };
                 connection.push(template, &[connection.number, connection.counter], slot);
-                // Created, deleted, then the next; after the last number the first is free again.
+                // Advance after the delete. When the counter wraps around, the first name is free again.
                 if connection.step == 1 {
                     connection.counter = (connection.counter + 1) % NUMBER_MAX;
                 }
@@ -263,7 +263,7 @@ impl Work for Requests {
                 return true;
             }
             Workload::Delete | Workload::Session | Workload::Watch | Workload::Connect => {
-                panic!("{} is another work's", self.workload.name())
+                panic!("workload {} is not handled here", self.workload.name())
             }
         };
         let key = self.keys.next();
@@ -280,12 +280,12 @@ impl Work for Requests {
             Op::Multi => self.check_multi(zxid, body),
             Op::Create => self.check_create(connection.number, slot.key, body),
             Op::Delete => check_empty(body),
-            other => panic!("{} is no request of this work", other.name()),
+            other => panic!("unexpected operation {} in this workload", other.name()),
         }
     }
 
     fn lost(&mut self, connection: &mut Connection) {
-        // Its ephemerals may live on with a session that is taken up again: others take their place.
+        // The ephemeral may survive if the session is resumed, so continue with a new name.
         if self.workload == Workload::Ephemeral {
             connection.step = 0;
             connection.counter = (connection.counter + 1) % NUMBER_MAX;
@@ -297,7 +297,7 @@ impl Work for Requests {
     }
 }
 
-/// Deletes a stock of znodes.
+/// Deletes znodes that were created in advance.
 #[derive(Debug)]
 pub(super) struct Deletes<'a> {
     template: &'a Template,
@@ -337,10 +337,10 @@ impl Work for Deletes<'_> {
 }
 
 pub(super) fn check_empty(body: &[u8]) -> Result<(), &'static str> {
-    if body.is_empty() { Ok(()) } else { Err("more than the success that was expected") }
+    if body.is_empty() { Ok(()) } else { Err("unexpected response body") }
 }
 
-/// A buffer or string, and what is behind it.
+/// Splits off a length-prefixed buffer or string, and returns it with the remaining bytes.
 fn split_buffer(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
     rest.split_at_checked(usize::try_from(i32::from_be_bytes(*len)).ok()?)

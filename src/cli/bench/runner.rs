@@ -1,4 +1,4 @@
-//! One run from its options to its result: connect, make the znodes, load and measure, clean up.
+//! The phases of a run: connect, create the znodes, measure under load, clean up.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -35,14 +35,14 @@ use crate::wire::error_code::ErrorCode;
 /// Files that this process needs besides its connections.
 const FILES_SPARE: u64 = 100;
 
-/// Requests, and bytes of them, that are outstanding on all connections together while znodes are made and removed.
+/// Limits on outstanding requests and bytes, across all connections, during setup and cleanup.
 const BATCH_OUTSTANDING: u32 = 4096;
 const BATCH_BYTES: u32 = 32 << 20;
 
-/// What is as good as success while znodes are made where some may be, and while they are removed.
+/// Errors that count as success when creating znodes that may exist, and when removing znodes.
 const THERE: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
 const GONE: &[ErrorCode] = &[ErrorCode::NO_NODE];
-/// An ephemeral of a session that was lost stays until that session expires, and its parent with it.
+/// The ephemeral of a lost session remains until the session expires, so its parent cannot be deleted.
 const GONE_OR_IN_USE: &[ErrorCode] = &[ErrorCode::NO_NODE, ErrorCode::NOT_EMPTY];
 
 /// How long the closing of all sessions may take.
@@ -51,9 +51,9 @@ const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Why there is no result.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The words were wrong.
+    /// The command line is invalid.
     Usage(String),
-    /// It could not be made, or broke off.
+    /// The run could not start or was aborted.
     Run(String),
 }
 
@@ -71,7 +71,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Makes a run; whether all was good.
+/// Runs the benchmark. Returns true if there were no faults.
 pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
     let hosts = check(args)?;
     let tls = tls.connector().map_err(Failure::Usage)?;
@@ -82,7 +82,7 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
         Ok(()) => runner.measure().map(Some),
         Err(failure) => Err(failure),
     };
-    // What was made goes away, even if something failed.
+    // Clean up even after a failure.
     let removed = if made.is_kept { Ok(()) } else { runner.remove(&made) };
     runner.close();
     let Some(outcome) = outcome? else {
@@ -101,7 +101,7 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
     Ok(outcome.faults.count() == 0)
 }
 
-/// What clap cannot check; the hosts.
+/// Does the validation that clap cannot do, and returns the hosts.
 fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
     let usage = |words: String| Failure::Usage(words);
     let connect = ConnectString::parse(&args.hosts).map_err(|error| usage(format!("--hosts: {error}")))?;
@@ -110,16 +110,16 @@ fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
     }
     validate_path(&args.root).map_err(|error| usage(format!("--root: {error}")))?;
     if args.root == "/" || args.root == "/zookeeper" || args.root.starts_with("/zookeeper/") {
-        return Err(usage(format!("--root: {} is not for this tool; give it a znode of its own", args.root)));
+        return Err(usage(format!("--root: {} is reserved; choose a separate znode", args.root)));
     }
     if args.workload == Workload::Watch && args.threads > 1 {
-        return Err(usage("watch runs on one thread: leave --threads out".to_owned()));
+        return Err(usage("watch runs on one thread: omit --threads".to_owned()));
     }
     if args.threads > args.connections() {
         return Err(usage(format!("{} threads cannot share {} connections", args.threads, args.connections())));
     }
     if args.duration.is_zero() {
-        return Err(usage("--duration: nothing to measure".to_owned()));
+        return Err(usage("--duration must be greater than zero".to_owned()));
     }
     Ok(connect.hosts)
 }
@@ -132,19 +132,19 @@ fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
     Ok(hosts.iter().map(first).collect::<Result<Vec<_>, _>>()?.into())
 }
 
-/// What was made for the run.
+/// The znodes that this run created.
 #[derive(Debug, Default)]
 struct Made {
-    /// Everything is to stay.
+    /// Skip the cleanup.
     is_kept: bool,
-    /// The root was not there before, and these parts of its path.
+    /// The root and its ancestors, as far as this run created them.
     roots: Vec<String>,
     has_keys: bool,
-    /// Whatever is only for this run.
+    /// Whether the run's temporary znodes may exist.
     has_scratch: bool,
 }
 
-/// Lets every worker do a finite work, in silence.
+/// Runs a finite workload on every worker, without measuring.
 fn all<W: Work + Send>(
     workers: &mut [Worker],
     until: u64,
@@ -176,10 +176,10 @@ impl<'a> Runner<'a> {
         let addresses = resolve(hosts)?;
         let names = || hosts.iter().map(|host| host.host.clone()).collect();
         let tls = tls.map(|connector| Arc::new(Tls { connector, names: names() }));
-        let limit = limits::raise_open_files().map_err(|error| format!("limits of open files: {error}"))?;
+        let limit = limits::raise_open_files().map_err(|error| format!("cannot raise the open file limit: {error}"))?;
         if limit.soft < u64::from(args.connections()) + FILES_SPARE {
             return Err(Failure::Run(format!(
-                "{} connections need more open files than this user may have ({}); raise the limit (ulimit -n)",
+                "{} connections exceed the limit of open files ({}); raise the limit (ulimit -n)",
                 args.connections(),
                 limit.soft
             )));
@@ -193,17 +193,17 @@ impl<'a> Runner<'a> {
             let numbers = (thread..args.connections()).step_by(args.threads as usize);
             let slots = args.outstanding.max(batch_outstanding(args)) as usize;
             let worker = Worker::new(base, &addresses, tls.as_ref(), numbers, slots);
-            workers.push(worker.map_err(|error| format!("cannot watch sockets: {error}"))?);
+            workers.push(worker.map_err(|error| format!("cannot poll sockets: {error}"))?);
         }
         let asked = Arc::clone(&stop);
         let signals = signal::watch(move |_| {
             if asked.swap(true, Ordering::Relaxed) {
-                eprintln!("zoo-server bench: asked to end twice; znodes may be left behind");
+                eprintln!("zoo-server bench: second signal, exiting now; znodes may be left behind");
                 std::process::exit(130);
             }
         });
-        // The load's connections come first: a server that deals connections out to cores would give the control connection, which
-        // is silent while the load runs, the best place, and a lone client another.
+        // Open the load connections first. Otherwise a server that assigns connections to cores would give the best
+        // core to the idle control connection, instead of a single load client.
         all(&mut workers, u64::MAX, true, |_| Opening)?;
         let connector = tls.as_ref().map(|tls| &tls.connector);
         let control = hosts.iter().map(|host| Control::connect(host, connector)).reduce(|found, next| found.or(next));
@@ -231,7 +231,7 @@ impl<'a> Runner<'a> {
         connections.for_each(|connection| connection.limit(outstanding as usize));
     }
 
-    /// Lets every worker of the run do a finite work, in silence.
+    /// Runs a finite workload on every worker, without measuring.
     fn all<W: Work + Send>(
         &mut self,
         until: u64,
@@ -241,7 +241,7 @@ impl<'a> Runner<'a> {
         all(&mut self.workers, until, is_strict, work)
     }
 
-    /// Makes or removes many znodes.
+    /// Creates or removes many znodes.
     fn batch(
         &mut self,
         what: &str,
@@ -269,12 +269,12 @@ impl<'a> Runner<'a> {
         match faults.errors.first_key_value() {
             None => Ok(()),
             Some((code, count)) => {
-                Err(Failure::Run(format!("{what}: {} of {total} were answered with {}", count, ErrorCode(*code))))
+                Err(Failure::Run(format!("{what}: {} of {total} requests failed with {}", count, ErrorCode(*code))))
             }
         }
     }
 
-    /// Makes what the workload needs.
+    /// Creates the znodes that the workload needs.
     fn prepare(&mut self, made: &mut Made) -> Result<(), Failure> {
         let args = self.args;
         let mut path = String::new();
@@ -286,8 +286,8 @@ impl<'a> Runner<'a> {
         }
         if made.roots.last() != Some(&self.layout.root) && !args.reuse {
             return Err(Failure::Run(format!(
-                "{root} is there already, perhaps from a run that did not end well: --reuse takes what is there, --root \
-                 names another, `zoo-server shell deleteall {root}` removes it",
+                "{root} already exists, perhaps from an aborted run: use it with --reuse, choose another path \
+                 with --root, or remove it with `zoo-server shell deleteall {root}`",
                 root = self.layout.root
             )));
         }
@@ -306,21 +306,21 @@ impl<'a> Runner<'a> {
         if args.workload.wants_parents() {
             let template = create(&self.layout.parent(), &self.layout.pattern, 0, PERSISTENT);
             let count = args.connections();
-            self.batch("parents made", Op::Create, &template, &[], count.into(), share(count, args.threads))?;
+            self.batch("creating parents", Op::Create, &template, &[], count.into(), share(count, args.threads))?;
         }
         Ok(())
     }
 
-    /// Fails if the operator has asked for the end.
+    /// Fails if a signal has interrupted the run.
     fn check_stop(&self) -> Result<(), Failure> {
         if !self.stop.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let left = if self.args.prepare_only { "; the znodes that were made stay" } else { "" };
-        Err(Failure::Run(format!("interrupted while znodes were made{left}")))
+        let left = if self.args.prepare_only { "; the created znodes are kept" } else { "" };
+        Err(Failure::Run(format!("interrupted while creating znodes{left}")))
     }
 
-    /// Makes the keys, and their children if the workload wants some, unless they are there; whether it made them.
+    /// Creates the keys and any children that the workload needs. Returns false if they already existed.
     fn make_keys(&mut self) -> Result<bool, Failure> {
         let args = self.args;
         let keys = args.key_count();
@@ -330,14 +330,14 @@ impl<'a> Runner<'a> {
         let begin = Instant::now();
         let excused = if args.reuse { THERE } else { &[] };
         let template = create(&self.layout.key(), &self.layout.pattern, 0, PERSISTENT);
-        self.batch("znodes made", Op::Create, &template, excused, keys.into(), share(keys, args.threads))?;
+        self.batch("creating znodes", Op::Create, &template, excused, keys.into(), share(keys, args.threads))?;
         self.check_stop()?;
         let mut total = u64::from(keys);
         if args.workload == Workload::Children {
             let template = create(&self.layout.key_child(), &self.layout.pattern, 1, PERSISTENT);
             let count = u64::from(keys) * u64::from(args.children);
             let numbers = share_children(keys, args.children, args.threads);
-            self.batch("children made", Op::Create, &template, excused, count, numbers)?;
+            self.batch("creating children", Op::Create, &template, excused, count, numbers)?;
             self.check_stop()?;
             total += count;
         }
@@ -350,7 +350,7 @@ impl<'a> Runner<'a> {
         Ok(true)
     }
 
-    /// Whether the keys are there: the last one is made last, or nearly so.
+    /// Whether the keys exist. Checks only the first and the last, because keys are created roughly in order.
     fn has_keys(&mut self, keys: u32) -> Result<bool, Failure> {
         let args = self.args;
         let (first, last) = (self.layout.key_of(0), self.layout.key_of(keys - 1));
@@ -359,7 +359,7 @@ impl<'a> Runner<'a> {
         };
         if !self.layout.pattern.is_of(&data, 0) {
             return Err(Failure::Run(format!(
-                "{first} holds {} bytes that are not those of --data {}: give the same --data as when it was made",
+                "{first} holds {} bytes that do not match --data {}: use the same --data as when it was created",
                 data.len(),
                 args.data
             )));
@@ -371,7 +371,7 @@ impl<'a> Runner<'a> {
         Ok(self.control.get(&last)?.is_some())
     }
 
-    /// Loads and measures.
+    /// Applies the load and measures it.
     fn measure(&mut self) -> Result<Outcome, Failure> {
         let args = self.args;
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -423,7 +423,7 @@ impl<'a> Runner<'a> {
         })
     }
 
-    /// What the servers tell of their stages, if that was asked for.
+    /// Fetches the servers' stage latencies if `--server-stages` is set.
     fn stages(&self) -> Vec<(String, Result<Stages, String>)> {
         if !self.args.server_stages {
             return Vec::new();
@@ -433,7 +433,7 @@ impl<'a> Runner<'a> {
         self.hosts.iter().map(|host| (host.to_string(), ask(host))).collect()
     }
 
-    /// Makes a stock of znodes and deletes it, again and again: only the deleting is measured.
+    /// Repeatedly creates a set of znodes and deletes it. Only the deletes are measured.
     fn measure_deletes(&mut self, measured: &mut Measured) -> Result<(), Failure> {
         let args = self.args;
         let keys = args.key_count();
@@ -447,8 +447,8 @@ impl<'a> Runner<'a> {
             if left.is_zero() || self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            // A part that was ended by the clock has left some of its stock.
-            self.batch("stock made", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
+            // A part that ran out of time leaves some znodes behind.
+            self.batch("creating znodes", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
             if self.stop.load(Ordering::Relaxed) {
                 break;
             }
@@ -458,7 +458,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// One part of the measured time, with the same kind of work in every thread.
+    /// Runs one part of the measurement, with the same workload on every thread.
     fn part<W: Work + Send>(
         &mut self,
         measured: &mut Measured,
@@ -490,7 +490,7 @@ impl<'a> Runner<'a> {
         let records = together(&mut self.workers, works, &plan, |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
-        // Ended early by its own end or the operator's wish, or late because answers were waited for.
+        // The part ends early if its work is done or a signal arrives, and late if it waits for responses.
         let now = self.clock();
         measured.cpu += cpu_time() - cpu;
         measured.wall_ns += now - begin;
@@ -501,7 +501,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Removes what was made.
+    /// Removes the znodes that this run created.
     fn remove(&mut self, made: &Made) -> Result<(), Failure> {
         let args = self.args;
         self.screen.show("removing");
@@ -511,26 +511,26 @@ impl<'a> Runner<'a> {
             };
             let total = self.workers.iter().flat_map(counts).map(|(_, count)| u64::from(count)).sum();
             let template = delete(&self.layout.child());
-            // One whose create was lost may not be there.
-            self.batch("znodes removed", Op::Delete, &template, GONE, total, move |worker, _| {
+            // A znode may be missing if its create request was lost.
+            self.batch("removing znodes", Op::Delete, &template, GONE, total, move |worker, _| {
                 let counts = counts(worker);
                 Box::new(counts.into_iter().flat_map(|(number, count)| (0..count).map(move |child| [number, child])))
             })?;
         }
         if args.workload == Workload::Delete && made.has_scratch {
             let (template, count) = (delete(&self.layout.stock()), args.key_count());
-            self.batch("stock removed", Op::Delete, &template, GONE, count.into(), share(count, args.threads))?;
+            self.batch("removing znodes", Op::Delete, &template, GONE, count.into(), share(count, args.threads))?;
             self.control.delete(&self.layout.scratch)?;
         }
         if args.workload.wants_parents() && made.has_scratch {
             if args.workload == Workload::Ephemeral {
-                // The last ones were created and not deleted: they go with their sessions.
+                // The last ephemerals were not deleted. Closing their sessions removes them.
                 self.close_sessions()?;
                 self.all(u64::MAX, true, |_| Opening)?;
             }
             let (template, count) = (delete(&self.layout.parent()), args.connections());
             self.batch(
-                "parents removed",
+                "removing parents",
                 Op::Delete,
                 &template,
                 GONE_OR_IN_USE,
@@ -545,14 +545,14 @@ impl<'a> Runner<'a> {
                 let template = delete(&self.layout.key_child());
                 let count = u64::from(keys) * u64::from(args.children);
                 let numbers = share_children(keys, args.children, args.threads);
-                self.batch("children removed", Op::Delete, &template, GONE, count, numbers)?;
+                self.batch("removing children", Op::Delete, &template, GONE, count, numbers)?;
             }
             let template = delete(&self.layout.key());
-            self.batch("znodes removed", Op::Delete, &template, GONE, keys.into(), share(keys, args.threads))?;
+            self.batch("removing znodes", Op::Delete, &template, GONE, keys.into(), share(keys, args.threads))?;
         }
         for path in made.roots.iter().rev().filter(|_| !args.reuse) {
             if !self.control.delete(path)? {
-                self.screen.say(&format!("{path} stays: somebody else has znodes below it"));
+                self.screen.say(&format!("{path} was not removed: it contains other znodes"));
                 break;
             }
         }
@@ -572,7 +572,7 @@ impl<'a> Runner<'a> {
         self.all(until, false, |thread| Closing::new(open[thread]))
     }
 
-    /// Closes all.
+    /// Closes all sessions, including the control session.
     fn close(mut self) {
         // The run is over: sessions that cannot be closed now will expire.
         let _ = self.close_sessions();
@@ -580,12 +580,12 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Shares the numbers below `count` out among the threads.
+/// Partitions the numbers below `count` among the threads.
 fn share(count: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| Box::new((thread..count).step_by(threads as usize).map(|number| [number, 0]))
 }
 
-/// The same, for the children of each.
+/// Like `share`, but yields every child of each key.
 fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| {
         let keys = (thread..count).step_by(threads as usize);
@@ -593,7 +593,7 @@ fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u
     }
 }
 
-/// Requests that are outstanding on each connection while znodes are made and removed.
+/// Outstanding requests per connection during setup and cleanup.
 fn batch_outstanding(args: &LoadArgs) -> u32 {
     (BATCH_OUTSTANDING.min(BATCH_BYTES / (args.data + 100)) / args.connections()).max(1)
 }
@@ -602,7 +602,7 @@ fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What the threads have measured, in all parts of the run.
+/// The merged measurements of all threads and all parts of the run.
 #[derive(Debug)]
 struct Measured {
     timeline: Timeline,
@@ -612,9 +612,9 @@ struct Measured {
     lateness: Option<Histogram<u64>>,
     sent_bytes: u64,
     received_bytes: u64,
-    /// Of the measured time.
+    /// Total measured time.
     nanoseconds: u64,
-    /// Processor time of this process, and the time in which it was used.
+    /// CPU time of this process, and the corresponding wall time.
     cpu: Duration,
     wall_ns: u64,
 }
@@ -650,11 +650,11 @@ impl Measured {
     }
 }
 
-/// What one thread brings back.
+/// The result of one thread.
 type Brought = (Recorder, BTreeMap<Op, Histogram<u64>>);
 
-/// Lets every worker do its work on a thread of its own, and does something meanwhile, which can tell by its receiver's end
-/// that all threads have ended.
+/// Runs each worker on its own thread, and `meanwhile` on the calling thread. The receiver passed to `meanwhile`
+/// disconnects when all workers have finished.
 fn together<W: Work + Send>(
     workers: &mut [Worker],
     works: Vec<(W, Recorder)>,

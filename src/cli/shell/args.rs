@@ -1,4 +1,4 @@
-//! The shell's command line: zkCli's own, with its one-dash options, and then a command that may have options of its own.
+//! The shell's command line: zkCli's single-dash options, then an optional command with its own options.
 
 use std::time::Duration;
 
@@ -7,35 +7,34 @@ use clap::Args;
 use super::super::args::parse_setting;
 use super::super::client_tls::TlsArgs;
 
-/// Where zkCli connects when nothing is said.
+/// zkCli's default server.
 const SERVER_DEFAULT: &str = "localhost:2181";
 
 /// The session timeout that zkCli asks for.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 const AFTER_HELP: &str = "\
-Options (as of zkCli, before the command; one dash or two):
+Options (as in zkCli, before the command; one dash or two):
   -server HOST:PORT,.../CHROOT   servers to connect to [localhost:2181]
   -timeout MILLISECONDS          session timeout [30000]
-  -waitforconnection             wait for a server that is not there yet, up to the session timeout
+  -waitforconnection             wait until a server is available, up to the session timeout
   -r                             accept a read-only server
   -q, --quiet                    no notices, only answers and errors
   --json                         answers as JSON, see below
 
-TLS (of zkCli, -client-configuration and the properties, also from CLIENT_JVMFLAGS):
+TLS (-client-configuration, the properties and CLIENT_JVMFLAGS work as in zkCli):
   --tls                          connect with TLS; each of the next three options implies it
-  --cacert FILE                  PEM file with the authorities that sign servers' certificates [those of the system]
-  --cert FILE                    PEM file with the client's certificate, and its private key unless --key names that
+  --cacert FILE                  PEM file with the trusted CA certificates [those of the system]
+  --cert FILE                    PEM file with the client's certificate, and its private key unless --key is given
   --key FILE                     PEM file with the private key
   --no-hostname-check            accept a trusted certificate that is for another host name
   -client-configuration FILE     properties such as zookeeper.client.secure=true, zookeeper.ssl.trustStore.location
   -D KEY=VALUE                   one such property
 
-Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed (of
-several commands, the last one), and 127 if there is no such command.
+Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed (with several commands, the last one), and 127 if there is no such command.
 
 JSON: with --json, each command writes one line, an object with its name in \"command\". If it failed, the object has \"error\":
-{\"message\", \"code\", \"name\"}, with ZooKeeper's number and name of the error, or null for errors that have none. Else it has:
+{\"message\", \"code\", \"name\"}, with ZooKeeper's number and name of the error, or null for errors that have none. Otherwise:
   create                         path
   get                            path, data, data_base64, stat
   set, setAcl, stat              path, stat
@@ -57,18 +56,18 @@ Examples:
   zoo-server shell --cacert ca.pem --cert client.pem -server zk1:2281 get /app
   zoo-server shell -q --json get /app | jq -r .data";
 
-/// Talk to a ZooKeeper server, in the words of zkCli.
+/// Interactive shell with zkCli's commands.
 ///
 /// Without a command, reads commands from the terminal or from standard input. `help` lists them.
 #[derive(Args, Clone, Debug, Default)]
 #[command(override_usage = "zoo-server shell [OPTIONS] [COMMAND [ARGUMENTS]...]", after_help = AFTER_HELP)]
 pub struct ShellArgs {
-    /// See below. The command is run alone.
+    /// See below. If a command is given, the shell runs it and exits.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "OPTIONS AND COMMAND")]
     pub words: Vec<String>,
 }
 
-/// What the words mean.
+/// The parsed command line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Invocation {
     pub(super) server: String,
@@ -83,8 +82,8 @@ pub(super) struct Invocation {
 }
 
 impl Invocation {
-    /// Reads the words as `ZooKeeperMain` does: options, then from the first word without a dash on the command. Unlike it,
-    /// unknown options are errors. Two dashes are as good as one.
+    /// Parses like `ZooKeeperMain`: options come first, and the first word without a dash starts the command. Unlike
+    /// there, unknown options are errors. Options may have one or two dashes.
     pub(super) fn parse(words: &[String]) -> Result<Self, String> {
         let mut invocation = Self {
             server: SERVER_DEFAULT.to_owned(),
@@ -154,7 +153,7 @@ impl Invocation {
         Ok(Some(()))
     }
 
-    /// `--json` may also stand behind the command, none of which has such an option.
+    /// Also accepts `--json` after the command. No command has an option with that name.
     fn take_json_option(&mut self) {
         let end = self.command.iter().position(|word| word == "--").unwrap_or(self.command.len());
         if let Some(at) = self.command[..end].iter().position(|word| word == "--json") {

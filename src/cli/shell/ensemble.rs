@@ -21,7 +21,7 @@ pub(super) fn config(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     Ok(answer.stat(&stat, parsed.has("s")))
 }
 
-/// `reconfig`, by members that join and leave, or by all new members.
+/// `reconfig`, either incremental or with a full member list.
 pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let given = |name: &str| parsed.value(name);
     let by_all = given("file").is_some() || given("members").is_some();
@@ -69,7 +69,7 @@ fn members_of_file(path: &str) -> Result<String, Failure> {
     let is_member = |line: &&str| ["server.", "group.", "weight."].iter().any(|start| line.starts_with(start));
     let lines: Vec<&str> = text.lines().map(str::trim).filter(is_member).collect();
     if lines.is_empty() {
-        return Err(format!("Error processing {path}: it names no server").into());
+        return Err(format!("Error processing {path}: no server.N lines").into());
     }
     Ok(lines.join("\n"))
 }

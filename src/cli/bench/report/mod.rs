@@ -1,4 +1,4 @@
-//! The page that lays several runs side by side: one file, with all it needs in it.
+//! A self-contained HTML report that compares several runs.
 
 use std::fs;
 
@@ -12,7 +12,7 @@ const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// What a run's JSON must have for the page to show it.
+/// The fields that the report requires in a result file.
 const FIELDS: [&str; 12] = [
     "name",
     "workload",
@@ -42,13 +42,16 @@ pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// Whether it is a run, and one that this page can show.
+/// Checks the format and the required fields of a result file.
 fn checked(run: Value) -> Result<Value, String> {
     if run["format"] != FORMAT {
-        return Err(format!("not a run that --json wrote (its format is {}, not \"{FORMAT}\")", run["format"]));
+        return Err(format!(
+            "not a result file written by --json (format is {}, expected \"{FORMAT}\")",
+            run["format"]
+        ));
     }
     match FIELDS.iter().find(|field| run[**field].is_null()) {
-        Some(field) => Err(format!("a run without {field}")),
+        Some(field) => Err(format!("missing field {field}")),
         None => Ok(run),
     }
 }
@@ -56,7 +59,7 @@ fn checked(run: Value) -> Result<Value, String> {
 fn page(title: &str, runs: Vec<Value>) -> String {
     // Within a script element only "</" and "<!--" could end or confuse it.
     let data = Value::Array(runs).to_string().replace('<', "\\u003c");
-    // Each place is filled once, and what was filled in is not looked at again: data may say "@SCRIPT@".
+    // Substitute in a single pass, because the data may itself contain "@SCRIPT@".
     let mut page = String::new();
     let mut rest = PAGE;
     while let Some((before, after)) = rest.split_once('@') {
@@ -67,7 +70,7 @@ fn page(title: &str, runs: Vec<Value>) -> String {
             "STYLE" => page.push_str(STYLE),
             "SCRIPT" => page.push_str(SCRIPT),
             "DATA" => page.push_str(&data),
-            other => panic!("the page has a place called {other}"),
+            other => panic!("unknown placeholder in the page: {other}"),
         }
         rest = after;
     }
@@ -114,10 +117,10 @@ mod tests {
     #[test]
     fn only_runs_are_taken() {
         assert!(checked(a_run("a")).is_ok());
-        assert!(checked(json!({})).unwrap_err().contains("not a run"));
-        assert!(checked(json!([1])).unwrap_err().contains("not a run"));
+        assert!(checked(json!({})).unwrap_err().contains("not a result file"));
+        assert!(checked(json!([1])).unwrap_err().contains("not a result file"));
         let mut run = a_run("a");
         run["percentiles"] = Value::Null;
-        assert_eq!(checked(run).unwrap_err(), "a run without percentiles");
+        assert_eq!(checked(run).unwrap_err(), "missing field percentiles");
     }
 }
