@@ -33,7 +33,7 @@ impl Journal {
 
     pub(super) fn push(&mut self, zxid: Zxid, id: SessionId, before: Option<Session>) {
         let newest = self.entries.back().map_or(self.forgotten, |entry| entry.zxid);
-        assert!(newest <= zxid, "transaction {zxid} touches the sessions behind {newest}");
+        assert!(newest <= zxid, "transaction {zxid} changes the sessions out of order, after {newest}");
         self.entries.push_back(Entry { zxid, id, before });
     }
 
@@ -47,11 +47,7 @@ impl Journal {
 
     /// The newest entry, if it is behind `zxid`: to be undone.
     pub(super) fn pop_after(&mut self, zxid: Zxid) -> Option<(SessionId, Option<Session>)> {
-        assert!(
-            self.forgotten <= zxid,
-            "what {} did to the sessions is committed and cannot be undone",
-            self.forgotten
-        );
+        assert!(self.forgotten <= zxid, "the session changes of {} are committed and cannot be undone", self.forgotten);
         let entry = self.entries.pop_back_if(|entry| entry.zxid > zxid)?;
         Some((entry.id, entry.before))
     }

@@ -245,7 +245,7 @@ fn the_journal_undoes_what_is_behind_a_zxid() {
 }
 
 #[test]
-#[should_panic(expected = "is committed and cannot be undone")]
+#[should_panic(expected = "are committed and cannot be undone")]
 fn what_is_committed_is_not_undone() {
     let mut sessions = sessions();
     sessions.lead(at_ms(0));

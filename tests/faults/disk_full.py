@@ -96,7 +96,7 @@ def disk_full_while_writing():
         writes_resume(promises, writer)
         for _ in range(20):
             assert promises.write(writer) == 0
-        assert "there is room" in server.log(), server.log_tail()
+        assert "disk space is available again" in server.log(), server.log_tail()
         promises.check(server)
         server.kill()
         server.start()

@@ -75,7 +75,7 @@ impl Replica {
     /// Whether records may be made now. Makes room in the open batch, and lays a leader's office down whose epoch has no zxids left.
     pub(super) fn may_decide(&mut self, now: Now) -> bool {
         if self.pipeline.is_epoch_full() {
-            self.stand_down(now, "the zxids of the epoch are used up: a new epoch has to begin");
+            self.stand_down(now, "zxid counter exhausted, a new epoch is needed");
         }
         if self.open.log.cost() >= BATCH_COST_MAX {
             self.launch(now);
@@ -346,12 +346,12 @@ impl Replica {
     pub(super) fn handle_room(&mut self, now: Now, admit_through: u64, full: bool) {
         if full && !self.log_full {
             let bytes_left = admit_through.saturating_sub(self.log_given);
-            tracing::warn!(bytes_left, "the disk has no room for another log segment, writing to the rest of the log");
+            tracing::warn!(bytes_left, "no disk space for another log segment, using the remaining space in the log");
         }
         self.log_admit_through = admit_through;
         self.log_full = full;
         if !full && std::mem::take(&mut self.is_out_of_room) {
-            tracing::warn!("there is room on the disk again: writes are accepted");
+            tracing::warn!("disk space is available again: writes are accepted");
         }
         self.append_held();
         self.endings.room_changed();
@@ -378,7 +378,7 @@ impl Replica {
     /// A write finds no room on a full disk, or the next one will not.
     fn note_out_of_room(&mut self, now: Now) {
         if !std::mem::replace(&mut self.is_out_of_room, true) {
-            tracing::error!("the disk is full: writes are refused until there is room, reads go on");
+            tracing::error!("the disk is full: writes are refused until space is freed, reads continue");
             self.note_full_disk(now, true);
         }
     }

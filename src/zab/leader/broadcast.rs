@@ -65,7 +65,7 @@ impl Leader {
         assert!(self.phase == LeaderPhase::Established, "a proposal before the leader is established");
         assert!(follows(self.last_proposed, zxid), "proposal {zxid} does not follow {}", self.last_proposed);
         if zxid.counter() == Zxid::COUNTER_MAX {
-            return self.step_down("the counter of zxids has come to its end; a new epoch begins".to_owned());
+            return self.step_down("zxid counter exhausted, a new epoch is needed".to_owned());
         }
         if self.outstanding.len() >= 2 * OUTSTANDING_MAX || self.outstanding_bytes >= 2 * OUTSTANDING_BYTES_MAX {
             return self.step_down(format!("{} proposals wait for a quorum", self.outstanding.len()));
@@ -84,7 +84,7 @@ impl Leader {
         self.outstanding_bytes += record.len();
         assert!(
             ends_batch || self.reconfiguration != Some(zxid),
-            "the reconfiguration {zxid} does not end its batch, and what comes behind it is decided by others"
+            "reconfiguration {zxid} must end its batch, because later records need a different quorum"
         );
         self.outstanding.push_back(Proposal { zxid, record, ends_batch });
     }
@@ -215,7 +215,7 @@ impl Leader {
         if let Some(link) = link
             && self.syncs.len() >= SYNCS_MAX
         {
-            return self.close(link, format!("more than {SYNCS_MAX} syncs wait"));
+            return self.close(link, format!("more than {SYNCS_MAX} pending sync requests"));
         }
         // A round that is on its way may have been answered before the sync came: the next one counts.
         let round = self.ping_round + 1;

@@ -148,7 +148,10 @@ impl Leader {
     /// A reconfiguration was activated. Learners that are sent it later, as history, would not activate it.
     pub(super) fn close_paused(&mut self) {
         for id in [self.links_in(Stage::Paused), self.links_in(Stage::Resuming)].concat() {
-            self.close(id, "the ensemble was reconfigured while this server synchronised; it can reconnect".to_owned());
+            self.close(
+                id,
+                "the ensemble was reconfigured while this learner was synchronizing; it can reconnect".to_owned(),
+            );
         }
     }
 

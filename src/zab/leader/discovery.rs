@@ -21,7 +21,7 @@ impl Leader {
         };
         let info = LearnerInfo::decode(packet.data.as_deref());
         let Some(server) = info.server else {
-            return Err("a learner that does not say who it is; a server before 3.4 cannot join".to_owned());
+            return Err("the learner sent no server id; servers older than 3.4 cannot join".to_owned());
         };
         if info.protocol < PROTOCOL_VERSION {
             return Err(format!(
@@ -41,12 +41,12 @@ impl Leader {
         if !self.options.is_member(server) && self.options.strangers == Strangers::Refused {
             let id = server.0;
             return Err(format!(
-                "no configuration names server {id}: add server.{id} on all servers, or set zoo.quorum.acceptUnknown=true to allow it"
+                "server {id} is not in the configuration: add server.{id} on all servers, or set zoo.quorum.acceptUnknown=true to allow it"
             ));
         }
         let accepted = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || accepted >= EPOCH_MAX {
-            return Err(format!("server {} claims the epoch {:#x}", server.0, accepted.0));
+            return Err(format!("server {} reports the invalid epoch {:#x}", server.0, accepted.0));
         }
         if self.keeps_waiting(now, id, server, packet) {
             return Ok(());
@@ -54,7 +54,7 @@ impl Leader {
         // An older link of the same server is one that it has given up.
         let old = self.links.iter().find(|(_, link)| link.stage > Stage::Greeting && link.server == server);
         if let Some(old) = old.map(|(old, _)| *old) {
-            self.close(old, format!("server {} came again", server.0));
+            self.close(old, format!("server {} reconnected", server.0));
         }
         let has_vote = self.options.decides_term(server, observer);
         let is_collecting = self.phase == LeaderPhase::CollectingEpochs;
@@ -110,7 +110,7 @@ impl Leader {
         }
         let (server, accepted, epoch) = (server.0, accepted.0, epoch.0);
         Err(format!(
-            "server {server} has promised epoch {accepted:#x}, far beyond this leader's, {epoch:#x}: is its disk of another ensemble?"
+            "server {server} has promised epoch {accepted:#x}, far beyond this leader's epoch {epoch:#x}: is its data from another ensemble?"
         ))
     }
 
@@ -153,7 +153,7 @@ impl Leader {
         history: &History,
     ) -> Result<(), String> {
         if packet.kind != PacketType::ACKEPOCH {
-            return Err(format!("{:?} came instead of ACKEPOCH", packet.kind));
+            return Err(format!("received {:?} instead of ACKEPOCH", packet.kind));
         }
         let data = packet.body().map_err(|error| format!("ACKEPOCH: {error}"))?;
         let current = Reader::new(data).i32().map_err(|error| format!("ACKEPOCH: {error}"))?;
@@ -219,7 +219,7 @@ impl Leader {
         history: &History,
     ) -> Result<(), String> {
         if packet.kind != PacketType::ACK {
-            return Err(format!("{:?} came instead of the ACK of NEWLEADER", packet.kind));
+            return Err(format!("received {:?} instead of the ACK of NEWLEADER", packet.kind));
         }
         let (start, last_proposed) = (self.start_of_epoch(), self.last_proposed);
         let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.sync_limit));
@@ -295,7 +295,7 @@ impl Leader {
             && self.options.is_participant(voter)
             && now.since(self.started) > Duration::from_millis(wait)
         {
-            self.step_down(format!("server {} changed its mind before there was an epoch", voter.0));
+            self.step_down(format!("server {} started a new election before the epoch was chosen", voter.0));
         }
     }
 

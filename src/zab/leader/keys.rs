@@ -123,7 +123,7 @@ impl Leader {
             let admitted = if !self.links.contains_key(&id) {
                 Ok(())
             } else if self.links.iter().any(has_come_again) {
-                Err("this server came again while it waited".to_owned())
+                Err("the learner reconnected while waiting to join".to_owned())
             } else {
                 self.greeting(now, id, &packet)
             };

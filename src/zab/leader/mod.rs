@@ -395,7 +395,7 @@ impl Leader {
             }
             Stage::Serving => self.serve(now, id, packet),
             Stage::AwaitEpoch | Stage::AwaitEpochQuorum | Stage::CatchingUp | Stage::Resuming | Stage::AwaitStart => {
-                Err(format!("{:?} came out of turn", packet.kind))
+                Err(format!("unexpected packet {:?}", packet.kind))
             }
         };
         if let Err(why) = result {
@@ -481,9 +481,9 @@ impl Leader {
             let what = match self.phase {
                 LeaderPhase::CollectingEpochs | LeaderPhase::SavingAccepted => "for an epoch from a quorum",
                 LeaderPhase::CollectingAcks => "for a quorum to accept the epoch",
-                _ => "for a quorum to take over the history",
+                _ => "for a quorum to synchronize",
             };
-            return self.step_down(format!("waited too long {what}"));
+            return self.step_down(format!("timed out waiting {what}"));
         }
         let limit = self.sync_timeout;
         let late: Vec<_> = self
@@ -491,11 +491,11 @@ impl Leader {
             .iter()
             .filter_map(|(id, link)| {
                 if !link.waits_for_others() && now >= link.deadline {
-                    Some((*id, format!("nothing came in time ({:?})", link.stage)))
+                    Some((*id, format!("learner timed out ({:?})", link.stage)))
                 } else if link.has_joined() && link.lag.is_overdue(now, limit) {
                     Some((*id, "a proposal was not acknowledged within syncLimit".to_owned()))
                 } else if link.is_forwarding() && self.proposed_bytes - link.taken_bytes > self.link_bytes_max(link) {
-                    Some((*id, format!("it is more than {} bytes behind", self.link_bytes_max(link))))
+                    Some((*id, format!("learner is more than {} bytes behind", self.link_bytes_max(link))))
                 } else {
                     None
                 }

@@ -28,7 +28,7 @@ impl Leader {
     pub fn reconfigure(&mut self, zxid: Zxid, membership: Arc<Membership>) {
         assert!(self.options.reconfig_enabled, "a reconfiguration while reconfigEnabled is false");
         assert!(self.reconfiguration.is_none(), "a reconfiguration while another is under way");
-        assert_eq!(membership.version, zxid.0, "the version of a configuration is the zxid of what made it");
+        assert_eq!(membership.version, zxid.0, "the version of a configuration must be the zxid of its transaction");
         self.reconfiguration = Some(zxid);
         self.options.last_seen = Some(membership);
     }
@@ -155,7 +155,8 @@ impl Leader {
     pub(super) fn retire_if_overdue(&mut self) {
         if self.retires_at_tick.is_some_and(|at| self.tick > at) {
             self.step_down(
-                "the ensemble was reconfigured: another server leads, though not all have gone to it".to_owned(),
+                "the ensemble was reconfigured: another server leads, but some learners have not switched to it"
+                    .to_owned(),
             );
         }
     }

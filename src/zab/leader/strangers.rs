@@ -70,7 +70,7 @@ impl Leader {
             |is_wanted: &dyn Fn(&Link) -> bool| self.links.iter().find(|(_, link)| is_wanted(link)).map(|(id, _)| *id);
         let silent = oldest(&|link: &Link| link.stage == Stage::Greeting);
         let Some(link) = silent.or_else(|| oldest(&|link: &Link| self.is_stranger(link))) else { return false };
-        self.close(link, "there are too many connections, and this is the oldest that is not of a member".to_owned());
+        self.close(link, "too many connections, and this is the oldest one not from a member".to_owned());
         true
     }
 
@@ -82,7 +82,7 @@ impl Leader {
         let strangers: Vec<_> =
             self.links.iter().filter(|(_, link)| self.is_stranger(link)).map(|(id, _)| *id).collect();
         if strangers.len() > STRANGERS_MAX {
-            self.close(strangers[0], format!("more than {STRANGERS_MAX} servers that no configuration names"));
+            self.close(strangers[0], format!("more than {STRANGERS_MAX} servers that are not in the configuration"));
         }
     }
 

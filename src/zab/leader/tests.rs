@@ -184,12 +184,12 @@ fn who_may_not_join() {
     );
     for (packet, words) in [
         (ack(zxid(5, 1)), "the first packet is ACK"),
-        (data(&[]), "does not say who it is"),
+        (data(&[]), "sent no server id"),
         (data(&[0, 0, 0, 0, 0, 0, 0, 2]), "before ZAB 1.0"),
         (later, "later configuration"),
         (follower_info(1, 4), "same myid"),
-        (follower_info(2, EPOCH_NEVER), "claims the epoch"),
-        (packet(PacketType::FOLLOWERINFO, Zxid(-1)), "does not say who it is"),
+        (follower_info(2, EPOCH_NEVER), "reports the invalid epoch"),
+        (packet(PacketType::FOLLOWERINFO, Zxid(-1)), "sent no server id"),
     ] {
         let mut leader = new();
         leader.link_opened(NOW, A);
@@ -428,7 +428,7 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
     feed(&mut leader, A, ack(first));
     // It comes again, and is told to cut the very proposal before it gets it again.
     let caused = join(&mut leader, B, follower_info(2, 5), first, &history());
-    assert!(is_closed(&caused, A, "came again"));
+    assert!(is_closed(&caused, A, "reconnected"));
     assert_eq!(
         kinds(&caused, B),
         [PacketType::LEADERINFO, PacketType::TRUNC, PacketType::NEWLEADER, PacketType::PROPOSAL]
@@ -473,13 +473,13 @@ fn zk3109_waiting_for_an_epoch_is_bounded() {
     leader.voter_looking(NOW + Duration::from_millis(3001), ServerId(4));
     assert_eq!(actions(&mut leader), [], "too early, and one without a vote");
     leader.voter_looking(NOW + Duration::from_millis(3001), ServerId(2));
-    assert!(steps_down(&actions(&mut leader), "changed its mind"));
+    assert!(steps_down(&actions(&mut leader), "started a new election"));
 }
 
 #[test]
 fn every_wait_for_a_quorum_is_bounded() {
     let late = NOW + Duration::from_secs(20);
-    for (mut leader, words) in [(said(), "to accept the epoch"), (synchronising(), "to take over the history")] {
+    for (mut leader, words) in [(said(), "to accept the epoch"), (synchronising(), "to synchronize")] {
         assert_eq!(leader.timer(), Some(late));
         leader.tick(late);
         assert!(steps_down(&actions(&mut leader), words));
@@ -545,7 +545,7 @@ fn nor_is_the_quorum_that_may_need_it() {
         let step = Duration::from_secs(15);
         leader.sync_progress(NOW + step, B);
         leader.tick(NOW + step + Duration::from_secs(5));
-        assert_eq!(steps_down(&actions(&mut leader), "take over the history"), !moves, "server {server}");
+        assert_eq!(steps_down(&actions(&mut leader), "to synchronize"), !moves, "server {server}");
         leader.tick(NOW + step + Duration::from_secs(20));
         assert_eq!(leader.phase(), LeaderPhase::Dead);
     }
@@ -598,7 +598,7 @@ fn no_room_is_made_for_strangers_and_for_promises_out_of_reach() {
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::LEADERINFO], "it may see for itself");
     leader.link_opened(late, C);
     leader.packet(late, C, follower_info(3, EPOCH.0 + Epoch::LEAP_MAX + 1), &history());
-    assert!(is_closed(&actions(&mut leader), C, "is its disk of another ensemble?"));
+    assert!(is_closed(&actions(&mut leader), C, "is its data from another ensemble?"));
     assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
 }
 
@@ -613,13 +613,16 @@ fn a_member_raises_the_epoch_a_little_only_and_a_stranger_not_at_all() {
         leader.packet(NOW, link, packet, &history());
         assert_eq!(leader.epoch(), EPOCH);
     }
-    assert!(is_closed(&actions(&mut leader), B, "is its disk of another ensemble?"));
+    assert!(is_closed(&actions(&mut leader), B, "is its data from another ensemble?"));
     leader.link_opened(NOW, B);
     leader.packet(NOW, B, info(PacketType::OBSERVERINFO, 4, EPOCH.0 + 9), &history());
     assert_eq!(leader.epoch(), Epoch(EPOCH.0 + 10), "an observer of the ensemble can follow");
     leader.link_opened(NOW, C);
     leader.packet(NOW, C, follower_info(2, EPOCH.0 + Epoch::LEAP_MAX + 1), &history());
-    assert!(is_closed(&actions(&mut leader), C, "is its disk of another ensemble?"), "anybody can claim to be a voter");
+    assert!(
+        is_closed(&actions(&mut leader), C, "is its data from another ensemble?"),
+        "anybody can claim to be a voter"
+    );
     assert_eq!(leader.epoch(), Epoch(EPOCH.0 + 10));
     leader.link_opened(NOW, C);
     leader.packet(NOW, C, follower_info(2, EPOCH.0 + Epoch::LEAP_MAX), &history());

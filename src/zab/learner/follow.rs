@@ -78,7 +78,7 @@ impl Learner {
             | PacketType::DIFF
             | PacketType::TRUNC
             | PacketType::NEWLEADER
-            | PacketType::LEADERINFO => Err(Refusal::protocol(format!("{kind:?} came while following"))),
+            | PacketType::LEADERINFO => Err(Refusal::protocol(format!("unexpected packet {kind:?} while following"))),
             // Apache logs a warning and goes on.
             _ => Ok(()),
         }
@@ -87,7 +87,7 @@ impl Learner {
     /// A gap means that something was lost on the way: come again and get it (ZOOKEEPER-1208, 4925).
     fn check_follows(&self, zxid: Zxid) -> Result<(), Refusal> {
         if zxid.epoch() != self.epoch {
-            Err(Refusal::protocol(format!("proposal {zxid} is not of the leader's epoch, {:#x}", self.epoch.0)))
+            Err(Refusal::protocol(format!("proposal {zxid} is not in the leader's epoch {:#x}", self.epoch.0)))
         } else if follows(self.appended, zxid) {
             Ok(())
         } else {
@@ -186,7 +186,7 @@ impl Learner {
     fn may_speak(&self) -> bool {
         assert!(
             matches!(self.phase, LearnerPhase::Following | LearnerPhase::Dead),
-            "a client's request goes to a leader that is not yet followed ({:?})",
+            "a request was forwarded before synchronization finished ({:?})",
             self.phase
         );
         self.phase == LearnerPhase::Following

@@ -35,7 +35,7 @@ impl Learner {
                 PacketType::NEWLEADER => {
                     "the leader speaks the protocol before ZAB 1.0; upgrade it to 3.4 or later".into()
                 }
-                kind => format!("{kind:?} came instead of LEADERINFO"),
+                kind => format!("received {kind:?} instead of LEADERINFO"),
             };
             return Err(Refusal::protocol(why));
         }
@@ -55,7 +55,7 @@ impl Learner {
         if epoch > EPOCH_MAX {
             // Once accepted it would be kept for ever, and no leader could have a later one.
             return Err(Refusal::protocol(format!(
-                "the leader's epoch {:#x} is beyond the last, {:#x}",
+                "the leader's epoch {:#x} exceeds the maximum {:#x}",
                 epoch.0, EPOCH_MAX.0
             )));
         }
@@ -77,7 +77,7 @@ impl Learner {
             return Ok(());
         }
         Err(Refusal::protocol(format!(
-            "the leader's epoch {:#x} is far beyond {:#x}, the last one known here: is it of another ensemble?",
+            "the leader's epoch {:#x} is far beyond the last known epoch {:#x}: does it belong to another ensemble?",
             epoch.0, known.0
         )))
     }

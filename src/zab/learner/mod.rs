@@ -282,7 +282,7 @@ impl Learner {
         if self.phase.is_blocked() {
             // What follows SNAP on the link is no packet, so it cannot wait.
             if packet.kind == PacketType::SNAP {
-                return self.abandon("SNAP came out of turn");
+                return self.abandon("unexpected packet SNAP");
             }
             match self.hold(packet.encoded_len()) {
                 Ok(()) => self.inbox.push_back(packet),
@@ -299,7 +299,7 @@ impl Learner {
             LearnerPhase::AwaitPlan => self.sync_plan(&packet),
             LearnerPhase::Synchronising | LearnerPhase::AwaitUpToDate => self.sync_packet(now, packet),
             LearnerPhase::Following => self.follow_packet(packet),
-            _ => Err(Refusal::protocol(format!("{:?} came out of turn", packet.kind))),
+            _ => Err(Refusal::protocol(format!("unexpected packet {:?}", packet.kind))),
         };
         if let Err(refusal) = result {
             self.give_up(refusal);

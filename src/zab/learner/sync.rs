@@ -37,11 +37,13 @@ impl Learner {
             }
             // It would be a DIFF to what was told, not to what is here.
             PacketType::DIFF | PacketType::TRUNC if self.options.want_snapshot => {
-                Err(Refusal::protocol(format!("{:?} came although no history was told", packet.kind)))
+                Err(Refusal::protocol(format!("received {:?} after requesting a snapshot", packet.kind)))
             }
             PacketType::DIFF | PacketType::TRUNC if self.is_of_another_history() => {
-                let why =
-                    format!("{kind:?} came, but this server stood alone when it wrote its data", kind = packet.kind);
+                let why = format!(
+                    "received {kind:?}, but this server's data may be from another history",
+                    kind = packet.kind
+                );
                 Err(Refusal::gap(why))
             }
             PacketType::DIFF => {
@@ -59,7 +61,7 @@ impl Learner {
                 self.act(LearnerAction::Truncate { to: zxid });
                 Ok(())
             }
-            kind => Err(Refusal::protocol(format!("{kind:?} came instead of DIFF, TRUNC or SNAP"))),
+            kind => Err(Refusal::protocol(format!("received {kind:?} instead of DIFF, TRUNC or SNAP"))),
         }
     }
 
@@ -83,7 +85,7 @@ impl Learner {
             self.adopt(self.base);
             self.unblocked(now, LearnerPhase::Synchronising);
         } else {
-            self.give_up(Refusal::gap(format!("the log was to be cut at {}, but ends at {last}", self.base)));
+            self.give_up(Refusal::gap(format!("after truncation to {}, the log ends at {last}", self.base)));
         }
     }
 
@@ -144,7 +146,7 @@ impl Learner {
             | PacketType::DIFF
             | PacketType::TRUNC
             | PacketType::SNAP
-            | PacketType::LEADERINFO => Err(Refusal::protocol(format!("{:?} came out of turn", packet.kind))),
+            | PacketType::LEADERINFO => Err(Refusal::protocol(format!("unexpected packet {:?}", packet.kind))),
             // Pings are answered from UPTODATE on, as by Apache's learner.
             _ => Ok(()),
         }
@@ -187,7 +189,7 @@ impl Learner {
         let last = self.last_queued();
         if zxid.epoch() > self.epoch {
             return Err(Refusal::protocol(format!(
-                "proposal {zxid} of a later epoch than the leader's, {:#x}",
+                "proposal {zxid} is from a later epoch than the leader's ({:#x})",
                 self.epoch.0
             )));
         }
@@ -315,7 +317,7 @@ pub(super) fn record_of(zxid: Zxid, data: Option<Bytes>) -> Result<Bytes, Refusa
     let record = data.as_deref().map(|data| TxnRecord::decode(data).map(|record| record.header.zxid));
     match (data, record) {
         (Some(data), Some(Ok(own))) if own == zxid => Ok(data),
-        (_, Some(Ok(own))) => Err(Refusal::protocol(format!("the record of {own} came as {zxid}"))),
+        (_, Some(Ok(own))) => Err(Refusal::protocol(format!("proposal {zxid} contains transaction {own}"))),
         (_, Some(Err(error))) => Err(Refusal::protocol(format!("proposal {zxid} has no transaction: {error}"))),
         (_, None) => Err(Refusal::protocol(format!("proposal {zxid} has no transaction"))),
     }

@@ -292,7 +292,7 @@ fn zk4925_a_learner_that_wants_a_snapshot_hides_its_history_and_does_not_count()
     let reply = QuorumPacket::with_data(PacketType::ACKEPOCH, Zxid(-1), Bytes::from_static(&[0xff; 4]));
     assert_eq!(actions(&mut learner), [LearnerAction::Send(reply)]);
     let caused = feed(&mut learner, [packet(PacketType::DIFF, zxid(4, 9))]);
-    assert!(is_abandoned(&caused, "no history was told"), "{caused:?}");
+    assert!(is_abandoned(&caused, "after requesting a snapshot"), "{caused:?}");
 }
 
 #[test]
@@ -324,7 +324,7 @@ fn a_commit_out_of_order_is_refused() {
 fn a_record_has_to_be_of_the_packets_zxid() {
     let mut learner = in_diff(false);
     let lie = QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 8), record((zxid(4, 9), 1)));
-    assert!(is_abandoned(&feed(&mut learner, [lie]), "came as"));
+    assert!(is_abandoned(&feed(&mut learner, [lie]), "contains transaction"));
     let mut learner = in_diff(false);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::PROPOSAL, zxid(4, 8))]), "no transaction"));
 }
@@ -562,13 +562,13 @@ fn packets_out_of_turn_are_refused() {
         assert!(is_abandoned(&feed(&mut learner, [packet(kind, START)]), "while following"), "{kind:?}");
     }
     let mut learner = in_diff(false);
-    assert!(is_abandoned(&feed(&mut learner, [up_to_date()]), "UPTODATE came out of turn"));
+    assert!(is_abandoned(&feed(&mut learner, [up_to_date()]), "unexpected packet UPTODATE"));
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "instead of DIFF, TRUNC or SNAP"));
     // What follows SNAP is no packet, so it cannot wait until the disk is ready.
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
-    assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "SNAP came out of turn"));
+    assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "unexpected packet SNAP"));
     let mut learner = following(false);
     assert_eq!(feed(&mut learner, [packet(PacketType(77), START)]), [], "unknown ones are ignored, as by Apache's");
 }
@@ -638,7 +638,7 @@ fn one_leader_alone_raises_the_epoch_a_little_only() {
         learner.connected(NOW);
         actions(&mut learner);
         let caused = feed(&mut learner, [leader_info(zxid(epoch, 0))]);
-        assert_eq!(is_abandoned(&caused, "is it of another ensemble?"), learner.phase() == LearnerPhase::Dead);
+        assert_eq!(is_abandoned(&caused, "does it belong to another ensemble?"), learner.phase() == LearnerPhase::Dead);
         learner.phase() == LearnerPhase::SavingAccepted
     };
     let late = 4 + Epoch::LEAP_MAX;

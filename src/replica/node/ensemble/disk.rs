@@ -27,7 +27,7 @@ impl Replica {
         let epochs = before.changed(change);
         assert!(
             epochs.accepted >= before.accepted && epochs.current >= before.current && epochs.accepted >= epochs.current,
-            "epochs only grow, and nobody lives in one that it has not accepted: {before:?}, then {epochs:?}"
+            "epochs must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"
         );
         ensemble.storage.push_back(StorageWork::Save { role: ensemble.role_number, epochs });
         self.actions.push_back(Action::SaveEpochs(change));
@@ -36,7 +36,7 @@ impl Replica {
     pub(super) fn truncate(&mut self, to: Zxid) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members truncate");
         if to < ensemble.log_end {
-            tracing::warn!(from = %ensemble.log_end, %to, "the leader does not have the end of this server's log: it is cut off");
+            tracing::warn!(from = %ensemble.log_end, %to, "truncating the log: the leader does not have its last records");
         }
         ensemble.storage.push_back(StorageWork::Truncate { role: ensemble.role_number, to });
         self.actions.push_back(Action::Truncate(to));
@@ -51,7 +51,7 @@ impl Replica {
         self.publish_head();
         let ensemble = self.ensemble.as_deref_mut().expect("only members are sent a state");
         ensemble.history.reset(zxid);
-        tracing::info!(%zxid, "the leader's state takes the place of this server's");
+        tracing::info!(%zxid, "installing snapshot from leader");
         ensemble.storage.push_back(StorageWork::Install { role: ensemble.role_number, zxid });
         let sessions = self.pipeline.sessions().iter().collect();
         self.actions.push_back(Action::Install { version, sessions, is_foreign });
@@ -105,7 +105,7 @@ impl Replica {
 
     pub(in crate::replica) fn handle_epochs_saved(&mut self, now: Now) {
         let StorageWork::Save { role, epochs } = self.take_work() else {
-            panic!("the storage saved no epochs in this place")
+            panic!("unexpected EpochsSaved from the storage")
         };
         let is_present = self.is_present(role);
         let ensemble = self.ensemble.as_deref_mut().expect("it was there just now");
@@ -126,20 +126,20 @@ impl Replica {
 
     pub(in crate::replica) fn handle_epochs_failed(&mut self, now: Now) {
         let StorageWork::Save { role, .. } = self.take_work() else {
-            panic!("the storage saved no epochs in this place")
+            panic!("unexpected EpochsFailed from the storage")
         };
         if self.is_present(role) {
             self.abstain(now);
-            self.stand_down(now, "there is no room on the disk for an epoch");
+            self.stand_down(now, "no disk space to save the epoch");
         }
     }
 
     pub(in crate::replica) fn handle_truncated(&mut self, now: Now, state: Reloaded) {
         let StorageWork::Truncate { role, to } = self.take_work() else {
-            panic!("the storage cut nothing in this place")
+            panic!("unexpected Truncated from the storage")
         };
         let zxid = state.tree.view().zxid();
-        assert!(zxid <= to, "the storage was told to truncate to {to} and came to {zxid}");
+        assert!(zxid <= to, "the storage was told to truncate to {to} but ends at {zxid}");
         let is_present = self.is_present(role);
         self.replace_state(now, zxid, state, false);
         self.room_begins_anew();
@@ -156,19 +156,19 @@ impl Replica {
 
     pub(in crate::replica) fn handle_truncate_impossible(&mut self, now: Now) {
         let StorageWork::Truncate { role, .. } = self.take_work() else {
-            panic!("the storage cut nothing in this place")
+            panic!("unexpected TruncateImpossible from the storage")
         };
         self.forget_snapshot();
         if self.is_present(role) {
-            self.come_back_for_the_state(now, "the log does not reach back to where the leader wants it cut");
+            self.come_back_for_the_state(now, "the log does not reach back to the leader's truncation point");
         }
     }
 
     pub(in crate::replica) fn handle_installed(&mut self, now: Now, zxid: Zxid) {
         let StorageWork::Install { role, zxid: asked } = self.take_work() else {
-            panic!("the storage installed nothing in this place")
+            panic!("unexpected Installed from the storage")
         };
-        assert_eq!(asked, zxid, "the storage has installed another state");
+        assert_eq!(asked, zxid, "the storage installed the wrong snapshot");
         self.room_begins_anew();
         let is_present = self.is_present(role);
         let ensemble = self.ensemble.as_deref_mut().expect("it was there just now");
@@ -180,13 +180,13 @@ impl Replica {
     /// The leader's state is in memory and cannot get to the disk: back to what the disk has.
     pub(in crate::replica) fn handle_install_failed(&mut self, now: Now, zxid: Zxid) {
         let StorageWork::Install { role, zxid: asked } = self.take_work() else {
-            panic!("the storage installed nothing in this place")
+            panic!("unexpected InstallFailed from the storage")
         };
-        assert_eq!(asked, zxid, "the storage has failed to install another state");
+        assert_eq!(asked, zxid, "the storage reported a failure for the wrong snapshot");
         if self.is_present(role) {
             // Those that elect each other with its vote would wait for it in vain, one after the other (seed 757670).
             self.abstain(now);
-            self.stand_down(now, "there is no room on the disk for the leader's state");
+            self.stand_down(now, "no disk space for the leader's snapshot");
         }
         self.truncate(Zxid::MAX);
     }

@@ -190,7 +190,7 @@ impl Replica {
                     }
                     Err(error) => {
                         following.snapshot = None;
-                        self.stand_down(now, &format!("the leader's state could not be read: {error}"));
+                        self.stand_down(now, &format!("cannot read snapshot from leader: {error}"));
                         return;
                     }
                 }
@@ -294,10 +294,10 @@ impl Replica {
     /// and each second attempt failed as this one hid its history, each other one as it did not).
     pub(super) fn come_back_for_the_state(&mut self, now: Now, why: &str) {
         let ensemble = self.ensemble.as_deref_mut().expect("a learner has an ensemble");
-        let Role::Following(following) = &ensemble.role else { panic!("only a learner is sent what does not fit") };
+        let Role::Following(following) = &ensemble.role else { panic!("only a learner requests a snapshot") };
         ensemble.want_snapshot = true;
         ensemble.designated = Some(following.zab.leader());
-        self.stand_down(now, &format!("{why}: its whole state is needed"));
+        self.stand_down(now, &format!("{why}: requesting a snapshot"));
     }
 
     /// The leader's state has come in whole.
@@ -312,7 +312,7 @@ impl Replica {
                     self.install(now, zxid, Reloaded { tree, sessions }, is_foreign);
                 }
             },
-            Err(error) => self.stand_down(now, &format!("the leader's state is none: {error}")),
+            Err(error) => self.stand_down(now, &format!("invalid snapshot from leader: {error}")),
         }
     }
 
@@ -339,7 +339,7 @@ impl Replica {
         if let Some(mismatch) = &followed.mismatch {
             tracing::error!(
                 zxid = %mismatch.zxid, expected = mismatch.expected, actual = mismatch.actual,
-                "the tree is not the leader's behind this transaction"
+                "tree digest differs from the leader's after this transaction"
             );
         }
         if tell {
@@ -670,7 +670,7 @@ impl Replica {
         if let Some(Ensemble { role: Role::Following(following), held, .. }) = self.ensemble.as_deref_mut() {
             following.has_caught_up |= following.is_serving && held.is_empty();
             if is_too_much && !held.is_empty() {
-                self.stand_down(now, "too much of the leader's waits for room on this server's disk");
+                self.stand_down(now, "replication backlog too large: local disk is full or too slow");
             }
         }
     }

@@ -96,7 +96,7 @@ impl Replica {
             let FullDisk { laid_down, .. } =
                 &mut self.ensemble.as_deref_mut().expect("it was there just now").full_disk;
             *laid_down = laid_down.saturating_add(1);
-            self.stand_down(now, "its disk is full, and a quorum of others is there to elect another");
+            self.stand_down(now, "local disk is full, and the other voters can elect a new leader");
         }
     }
 

@@ -341,7 +341,7 @@ impl Replica {
             }
             LeaderAction::Close { link, why } => {
                 let peer = self.leading().and_then(|leading| leading.peer(link));
-                tracing::info!(?link, ?peer, why, "the connection of a learner is closed");
+                tracing::info!(?link, ?peer, why, "closing learner connection");
                 self.close_link(link);
             }
             LeaderAction::Established { epoch } => self.establish(now, epoch),
@@ -492,7 +492,7 @@ impl Replica {
         let at = version.zxid();
         assert!(
             at == zxid || (zxid.counter() == 0 && at < zxid),
-            "a learner is to get the state at {zxid}, and what is committed is the state at {at}"
+            "a learner needs a snapshot at {zxid}, but the committed state is at {at}"
         );
         let sessions = self.pipeline.sessions_at(at);
         // The learner may lead before it hears more of this leader, and then has to complete the reconfiguration.

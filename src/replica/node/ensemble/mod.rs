@@ -374,7 +374,7 @@ impl Replica {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         match Notification::decode(bytes) {
             Ok(notification) => ensemble.election.handle(now.instant, from, &notification),
-            Err(error) => tracing::warn!(from = from.0, %error, "a vote that cannot be read is dropped"),
+            Err(error) => tracing::warn!(from = from.0, %error, "ignoring malformed vote"),
         }
         self.note_history_of_others();
     }
@@ -478,7 +478,7 @@ impl Replica {
             && now.instant.since(ensemble.looking_since) >= patience;
         if is_due {
             ensemble.is_read_only = true;
-            tracing::warn!("no leader is found: clients that only read are served meanwhile");
+            tracing::warn!("no leader found, serving read-only clients");
             self.publish_head();
             self.stand(Standing::ReadOnly);
         }
@@ -501,7 +501,7 @@ impl Replica {
         let version = self.pipeline.cut();
         let (packet_bytes_max, record_bytes_max) = (self.packet_bytes_max(), self.pipeline.record_len_max());
         let ensemble = self.ensemble.as_deref_mut().expect("only members vote");
-        assert!(matches!(ensemble.role, Role::Looking), "only who looks for a leader finds one");
+        assert!(matches!(ensemble.role, Role::Looking), "an election ended although this server was not looking");
         let took = now.instant.since(ensemble.looking_since);
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         ensemble.election_ms = Some(took_ms);
@@ -535,7 +535,7 @@ impl Replica {
             self.actions.push_back(Action::Listen(true));
         } else {
             let is_observer = outcome.role == ServerState::Observing;
-            tracing::info!(leader = outcome.leader.0, took_ms, zxid = %log_end, "a leader is elected");
+            tracing::info!(leader = outcome.leader.0, took_ms, zxid = %log_end, "leader elected");
             let dial = ensemble.take_dial();
             let zab = Learner::new(options, now.instant, is_observer, outcome.leader, accepted, current, log_end);
             let mut following = Following::new(zab, dial, is_observer, packet_bytes_max, now.instant);
@@ -575,15 +575,15 @@ impl Replica {
         let mut held = std::mem::take(&mut ensemble.held);
         let next = match ensemble.designated {
             Some(leader) => format!("server {} is the leader without an election", leader.0),
-            None if ensemble.refuses_until().is_some() => "it waits for the operator".to_owned(),
-            None => "an election begins".to_owned(),
+            None if ensemble.refuses_until().is_some() => "waiting for the operator".to_owned(),
+            None => "starting election".to_owned(),
         };
         match role {
             Role::Settling => {}
-            Role::Looking => panic!("who looks for a leader has no role to give up"),
+            Role::Looking => panic!("cannot step down during an election"),
             Role::Leading(mut leading) => {
                 let led_ms = now.instant.since(leading.since).as_millis() as u64;
-                tracing::warn!(why, led_ms, "this server leads no longer: {next}");
+                tracing::warn!(why, led_ms, "stepped down as leader, {next}");
                 let ensemble = self.ensemble.as_deref_mut().expect("it was there just now");
                 if !leading.is_established {
                     ensemble.fruitless = ensemble.fruitless.saturating_add(1);
@@ -596,7 +596,7 @@ impl Replica {
             Role::Following(mut following) => {
                 let followed_ms = now.instant.since(following.since).as_millis() as u64;
                 let leader = following.zab.leader().0;
-                tracing::warn!(why, leader, followed_ms, "this server follows no longer: {next}");
+                tracing::warn!(why, leader, followed_ms, "stopped following, {next}");
                 if following.dial_at.is_none() {
                     self.actions.push_back(Action::HangUp(following.dial));
                 }

@@ -74,7 +74,7 @@ impl Replica {
     pub(in crate::replica) fn propose_configuration(&mut self, now: Now, zxid: Zxid, membership: Arc<Membership>) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members are reconfigured");
         let Role::Leading(leading) = &mut ensemble.role else { unreachable!("only a leader proposes") };
-        tracing::info!(%zxid, members = %membership.to_text().replace('\n', " "), "a reconfiguration is proposed");
+        tracing::info!(%zxid, members = %membership.to_text().replace('\n', " "), "proposing reconfiguration");
         leading.zab.reconfigure(zxid, membership.clone());
         self.see(now, Some(membership));
     }
@@ -299,7 +299,7 @@ impl Replica {
         let is_changed = !before.same_members(&membership);
         tracing::info!(
             version = format_args!("{:x}", membership.version), is_changed,
-            members = %membership.to_text().replace('\n', " "), "the ensemble's configuration"
+            members = %membership.to_text().replace('\n', " "), "ensemble configuration activated"
         );
         self.configure(now);
         is_changed.then_some(before)
@@ -318,7 +318,7 @@ impl Replica {
         let Role::Leading(leading) = &mut ensemble.role else { unreachable!("only a leader activates") };
         leading.is_configuration_saved = false;
         if designated != my_id {
-            tracing::info!(designated = designated.0, "this server is not the leader any more");
+            tracing::info!(designated = designated.0, "handing over leadership after reconfiguration");
             ensemble.designated = Some(designated);
             leading.is_retiring = true;
         } else if before.is_some_and(|before| !Ensemble::is_same_leader(my_id, &before, &membership)) {

@@ -151,6 +151,6 @@ impl Replica {
             "to discard the data of this member instead: stop it, run this command, and start it again"
         );
         ensemble.election.abstain();
-        self.stand_down(now, "its state does not contain this member's data");
+        self.stand_down(now, "the leader's state does not contain this member's data");
     }
 }

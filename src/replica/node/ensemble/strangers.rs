@@ -70,7 +70,7 @@ impl Leading {
         if is_taken {
             tracing::warn!(
                 server = server.0, peer = ?self.peer(link), %present,
-                "a server with the number of a present member has connected from another address, closing its connection"
+                "a server with the id of a connected member has connected from another address, closing its connection"
             );
         }
         is_taken
@@ -79,7 +79,7 @@ impl Leading {
     /// Tells the operator of a server that no configuration names, when it has said who it is.
     pub(super) fn tell_stranger(&self, link: LinkId) {
         if let (Some(server), Some(peer)) = (self.zab.stranger(link), self.peer(link)) {
-            tracing::warn!(server = server.0, %peer, "a server that no configuration names has connected, and is sent all data");
+            tracing::warn!(server = server.0, %peer, "a server that is not in the configuration has connected and will receive all data");
         }
     }
 }

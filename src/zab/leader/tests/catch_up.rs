@@ -153,7 +153,7 @@ fn a_learner_that_reads_nothing_times_out_despite_its_pings() {
 fn a_catching_up_learner_may_only_send_pings() {
     let (mut leader, history) = sending_snapshot();
     leader.packet(NOW, B, ack(START), &history);
-    assert!(is_closed(&actions(&mut leader), B, "out of turn"));
+    assert!(is_closed(&actions(&mut leader), B, "unexpected packet"));
     assert_eq!(leader.log_needed(), None);
 }
 
