@@ -1,28 +1,31 @@
-//! Rounds of an election, and the way out of them: [`Election`], which lives as long as the server.
+//! The election state machine. One [`Election`] lives as long as the server.
 //!
 //! Invariants:
-//! - While it looks it has a proposal: its own vote, or a better one that it heard of in this round. Within a round the
-//!   proposal only gets better, and every change of it is told to all voters.
-//! - `votes` holds what voters said in this round, `established` what servers with a leader said, of any round.
-//! - It leaves a round in two ways: a quorum has its proposal and nothing better comes within the wait; or a quorum of
-//!   servers has a leader that itself says it leads.
-//! - Once it has a leader it answers those that look, and takes part in no election until [`Election::start`].
+//! - A looking server has a proposal: its own vote, or a better one received in this round. Within a round the proposal
+//!   only improves, and every change is sent to all voters.
+//! - `votes` holds the votes of this round. `established` holds the votes of servers that have a leader, from any
+//!   round.
+//! - A round ends in one of two ways. Either a quorum supports the proposal and no better vote arrives within
+//!   `finalizeWait`, or a quorum already has a leader that confirms that it leads.
+//! - A server that has a leader answers looking servers, and joins no election until [`Election::start`].
 //!
-//! Bounds: one vote a voter in each table; one message a peer and at most [`SENDS_MAX`] waiting to be taken: a newer one takes
-//! the place of the older (as in `QuorumCnxManager`, whose queues hold one), and the oldest goes if there are too many.
+//! Bounds: each table has one vote per voter. At most one message per peer is queued, and [`SENDS_MAX`] in total. A
+//! newer message replaces the older one (as in `QuorumCnxManager`, whose queues hold one). If there are too many, the
+//! oldest is dropped.
 //!
-//! Where it differs from `FastLeaderElection`, on purpose:
-//! - Its own vote does not travel through a queue; it counts at once.
-//! - When every voter that can be reached has the same candidate there is nothing to wait for, so it does not
-//!   ([`Options::decide_early`]). Who cannot be reached is what the connection manager said; without its word the whole wait is
-//!   kept. It decides when all that has arrived is heard ([`Election::turn_ended`]): after a partition the votes of several
-//!   rounds come at once, and the first of them are of the past.
-//! - The wait is not prolonged by votes that change nothing, and who asked in vain during it is answered after it.
-//! - Who votes for a worse candidate in this round is told ours once more. It may have begun to look only after our vote came, and
-//!   would hear it again no sooner than `minNotificationInterval` (a fifth of a second) later.
-//! - A round number grows for ever, also over a change of the configuration (Apache's server begins with 0 then).
-//! - A server that looks answers an observer with its proposal, not with the leader before.
-//! - Only those that look are answered: two servers that do not know each other as voters would answer each other for ever.
+//! Deliberate differences from `FastLeaderElection`:
+//! - The server's own vote counts at once, without passing through a queue.
+//! - The wait is skipped if all reachable voters have the same candidate ([`Options::decide_early`]). A voter counts as
+//!   reachable until the connection manager reports otherwise. The server decides only after handling all received
+//!   messages ([`Election::turn_ended`]): after a partition, votes of several rounds arrive together, and the first
+//!   ones are stale.
+//! - Votes that change nothing do not extend the wait. Requests that arrive during the wait are answered when it ends.
+//! - A peer that votes for a worse candidate in this round is sent our vote once more. It may have started looking
+//!   after our vote arrived, and would otherwise wait `minNotificationInterval` (200 ms) for it.
+//! - The round number keeps growing across configuration changes (Apache restarts at 0).
+//! - A looking server answers an observer with its proposal, not with the previous leader.
+//! - Only looking servers are answered. Otherwise two servers that do not know each other as voters would answer each
+//!   other forever.
 
 mod listening;
 
@@ -37,37 +40,37 @@ use crate::quorum::{Membership, PeerType};
 use crate::time::Instant;
 use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 
-/// Most messages that wait to be taken; more than there are members, so only unknown peers can fill it.
+/// Maximum number of queued messages. It exceeds the number of members, so only unknown peers can fill the queue.
 const SENDS_MAX: usize = 1024;
 
-/// Who hears of a leader and cannot join it yet, because not all that follow it say the same, asks again after this.
+/// Delay before asking again when a leader is reported but its followers do not agree yet.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The zxid that a server without a vote tells: it counts for nobody, and the server supports no candidate. It can only join a leader
-/// that the others have.
+/// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
+/// existing leader.
 pub const LOST: Zxid = Zxid(-1);
 
 /// Stands for a missing candidate.
 const NOBODY: ServerId = ServerId(i64::MIN);
 
-/// What the election needs to know.
+/// Election settings.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Which server this is.
+    /// This server's id.
     pub my_id: ServerId,
     /// The committed configuration.
     pub membership: Arc<Membership>,
-    /// Its role if the configuration does not name it (`peerType`).
+    /// This server's role if it is not in the configuration (`peerType`).
     pub peer_type: PeerType,
     /// How long a candidate with a quorum waits for a better one, in milliseconds (`finalizeWait`).
     pub finalize_wait_ms: u64,
-    /// The first wait before a vote is told again, in milliseconds (`zookeeper.fastleader.minNotificationInterval`).
+    /// Initial delay before a vote is resent, in milliseconds (`zookeeper.fastleader.minNotificationInterval`).
     pub notification_interval_min_ms: u64,
     /// That wait doubles up to this many milliseconds (`zookeeper.fastleader.maxNotificationInterval`).
     pub notification_interval_max_ms: u64,
-    /// Whether a newer configuration in a notification is taken over (`reconfigEnabled`). Never without it (ZOOKEEPER-3829).
+    /// Whether to adopt a newer configuration from a notification (`reconfigEnabled`, ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
-    /// Do not wait for a better candidate when nobody is left who could name one.
+    /// Skip `finalizeWait` if no reachable voter could still propose a better candidate.
     pub decide_early: bool,
 }
 
@@ -90,22 +93,22 @@ impl Options {
 /// How an election ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {
-    /// Whom to follow; it may be this server.
+    /// The elected leader, possibly this server.
     pub leader: ServerId,
-    /// What this server is from now on: never looking.
+    /// This server's new state, never `Looking`.
     pub role: ServerState,
     /// The vote that won.
     pub vote: Vote,
-    /// Whose votes made the quorum.
+    /// The servers whose votes formed the quorum.
     pub supporters: BTreeSet<ServerId>,
-    /// The epoch of the leader, as a quorum of other servers that already have it reports, or 0.
+    /// The leader's epoch as reported by a quorum of other servers that already have this leader, or 0.
     pub reported_epoch: Epoch,
 }
 
-/// What is to be done, in this order.
+/// An action for the caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ElectionAction {
-    /// Bring this to that server; it may take the place of what is not on its way yet.
+    /// Send a notification. It may replace an unsent one for the same server.
     Send {
         /// The server.
         to: ServerId,
@@ -114,14 +117,14 @@ pub enum ElectionAction {
     },
     /// A leader is known.
     Elected(Outcome),
-    /// A newer configuration came with a notification and counts from now on: save it (`QuorumPeer.processReconfig`).
+    /// A newer configuration from a notification is now active. Save it (`QuorumPeer.processReconfig`).
     MembershipSeen(Arc<Membership>),
-    /// This server leads, and one of the voters looks for a leader: a leader that waits for its quorum longer than
-    /// `leader.maxTimeToWaitForEpoch` should give up (`Leader.reportLookingSid`, ZOOKEEPER-3109).
+    /// This server leads, but a voter is looking. The leader should step down if it has waited for its quorum longer
+    /// than `leader.maxTimeToWaitForEpoch` (`Leader.reportLookingSid`, ZOOKEEPER-3109).
     VoterLooking(ServerId),
 }
 
-/// See the file's page.
+/// One server's side of leader election, without I/O.
 #[derive(Debug)]
 pub struct Election {
     options: Options,
@@ -147,22 +150,23 @@ pub struct Election {
     /// The best candidate in these answers. This server does not vote for a worse one.
     pledge: Option<Vote>,
     proposal: Vote,
-    /// What was decided, and is told while not looking.
+    /// The winning vote. The server sends it while it is not looking.
     current: Option<Vote>,
     votes: BTreeMap<ServerId, Vote>,
     established: BTreeMap<ServerId, Vote>,
-    /// Since the proposal has a quorum: when it is final.
+    /// When the proposal becomes final. Set while the proposal has a quorum.
     final_at: Option<Instant>,
-    /// Nobody is left who could name a better one: it is final at the end of the turn.
+    /// No reachable voter could propose a better candidate, so the proposal is final at the end of the turn.
     is_early: bool,
     resend_at: Instant,
     interval_ms: u64,
-    /// Who was told the proposal once more: once each, as two that see different configurations would tell each other for ever.
+    /// Peers that were sent the proposal again. Each gets one reminder, or two servers with different configurations
+    /// would remind each other forever.
     reminded: BTreeSet<ServerId>,
     /// The older rounds for which servers were sent the proposal, once each. A server that does not know this one as a voter keeps its
     /// round and answers, so the two would answer each other forever.
     told: BTreeMap<ServerId, i64>,
-    /// Servers that cannot be reached, as far as the connection manager said.
+    /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
     actions: VecDeque<ElectionAction>,
 }
@@ -208,10 +212,10 @@ impl Election {
         election
     }
 
-    /// Begins to look for a leader in a new round, with what the log and the epoch file hold now (`lookForLeader`).
+    /// Starts a new round with the current values from the log and the epoch file (`lookForLeader`).
     ///
-    /// `last_logged` is -1 if the server finds no data where it should have some: then it believes no candidate, votes for
-    /// none, and can only join a leader that the others have.
+    /// `last_logged` is -1 if the server's data is missing. The server then supports no candidate, and can only join an
+    /// existing leader.
     pub fn start(&mut self, now: Instant, last_logged: Zxid, current_epoch: Epoch) {
         self.own.zxid = last_logged;
         self.own.peer_epoch = i64::from(current_epoch.0);
@@ -219,9 +223,9 @@ impl Election {
         self.begin_round(now);
     }
 
-    /// The ensemble was reconfigured, and the leader before said who leads now: that one is followed without an election
-    /// (`QuorumPeer.updateVote`). If it is this server, it leads. Whether that comes about is `zab`'s to find out, as after an
-    /// election; [`Election::start`] begins one if not.
+    /// Accepts, without an election, the successor that the previous leader designated in a reconfiguration
+    /// (`QuorumPeer.updateVote`). The successor may be this server. As after an election, `zab` still has to establish
+    /// the leader. If that fails, call [`Election::start`].
     pub fn designate(&mut self, leader: ServerId, last_logged: Zxid, current_epoch: Epoch) {
         (self.own.zxid, self.own.peer_epoch) = (last_logged, i64::from(current_epoch.0));
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
@@ -229,15 +233,15 @@ impl Election {
         self.decide(vote, &BTreeSet::new());
     }
 
-    /// It has no leader any more and keeps out of the election that comes: it tells nobody anything, and believes nobody, until
-    /// [`Election::start`] or [`Election::designate`].
+    /// Sits out the next election: sends no votes and ignores all votes until [`Election::start`] or
+    /// [`Election::designate`].
     pub fn abstain(&mut self) {
         self.state = None;
         (self.final_at, self.is_early) = (None, false);
         self.actions.clear();
     }
 
-    /// A notification came from the server at the other end of a connection.
+    /// Handles a notification received on the connection to `from`.
     pub fn handle(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         let Some(state) = self.state else { return };
         if from == self.options.my_id {
@@ -271,7 +275,7 @@ impl Election {
         }
     }
 
-    /// There is a connection to `peer`, after there was none: it is told the vote, as what was sent before may be lost.
+    /// Reports that `peer` has become reachable. Resends the vote, because earlier messages may have been lost.
     pub fn connected(&mut self, now: Instant, peer: ServerId) {
         self.unreachable.remove(&peer);
         self.told.remove(&peer);
@@ -282,7 +286,7 @@ impl Election {
         }
     }
 
-    /// The last connection to `peer` broke, or it refused one. To be called only if there is none left.
+    /// Reports that the connection to `peer` broke or was refused. Call it only if no connection to `peer` remains.
     pub fn disconnected(&mut self, now: Instant, peer: ServerId) {
         self.unreachable.insert(peer);
         self.unhear(peer);
@@ -291,16 +295,16 @@ impl Election {
         }
     }
 
-    /// The leader is established in `epoch`, as leader or as follower: from now on all its servers report the same epoch, so
-    /// that a latecomer sees their quorum (`QuorumPeer.updateElectionVote`, ZOOKEEPER-1732).
+    /// Records that the leader is established in `epoch`. The leader and its followers then all report the same epoch,
+    /// so a server that joins later sees their quorum (`QuorumPeer.updateElectionVote`, ZOOKEEPER-1732).
     pub fn established(&mut self, _now: Instant, epoch: Epoch) {
         if let Some(current) = &mut self.current {
             current.peer_epoch = i64::from(epoch.0);
         }
     }
 
-    /// The configuration changed: the committed one, and the proposed one if that is newer. A server that looks begins anew if
-    /// the members are not the same.
+    /// Sets the committed configuration, and the proposed one if that is newer. A looking server starts a new round if
+    /// the members changed.
     pub fn set_membership(&mut self, now: Instant, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         let same = self.membership.same_members(&committed);
         let has_other_vote = self.adopt(committed, last_seen);
@@ -309,7 +313,8 @@ impl Election {
         }
     }
 
-    /// Everything that has arrived so far was told: what waits for nothing else is decided now. Whether something was.
+    /// Call this after handling all received messages. Decides the election if the wait can be skipped, and returns
+    /// whether it did.
     pub fn turn_ended(&mut self) -> bool {
         let is_due = self.is_early && self.final_at.is_some();
         if is_due {
@@ -318,14 +323,14 @@ impl Election {
         is_due
     }
 
-    /// When [`Self::tick`] is to be called, if nothing else happens before.
+    /// The deadline for the next call to [`Self::tick`].
     pub fn timer(&self) -> Option<Instant> {
         let listens_until = self.listening.as_ref().and_then(|listening| listening.vote_at);
         let resend_at = listens_until.map_or(self.resend_at, |at| at.min(self.resend_at));
         (self.state == Some(ServerState::Looking)).then(|| self.final_at.unwrap_or(resend_at))
     }
 
-    /// Time has passed.
+    /// Finalizes the proposal or resends the vote, if the timer has expired.
     pub fn tick(&mut self, now: Instant) {
         if self.timer().is_none_or(|at| now < at) {
             return;
@@ -353,7 +358,7 @@ impl Election {
         self.actions.pop_front()
     }
 
-    /// What this server is doing; looking before the first start.
+    /// This server's state. It is `Looking` before the first start.
     pub fn state(&self) -> ServerState {
         self.state.unwrap_or(ServerState::Looking)
     }
@@ -363,7 +368,7 @@ impl Election {
         self.round
     }
 
-    /// The vote that it tells: its proposal while it looks, else what was decided.
+    /// The vote that this server sends: its proposal while looking, otherwise the winning vote.
     pub fn vote(&self) -> Vote {
         match self.current {
             Some(current) if self.state != Some(ServerState::Looking) => current,
@@ -376,12 +381,12 @@ impl Election {
         self.voters.contains(&self.options.my_id)
     }
 
-    /// What voters have said in this round; empty while it does not look.
+    /// The votes of this round. Empty unless this server is looking.
     pub const fn votes(&self) -> &BTreeMap<ServerId, Vote> {
         &self.votes
     }
 
-    /// The configuration that counts.
+    /// The committed configuration.
     pub const fn membership(&self) -> &Arc<Membership> {
         &self.membership
     }
@@ -400,10 +405,11 @@ impl Election {
         self.vote_may_have_changed(had_vote)
     }
 
-    /// `receive` of a configuration that is newer than ours. True if everything begins anew, without this notification.
+    /// Adopts the notification's configuration if it is newer than ours. Returns true if that started a new round, in
+    /// which case the caller drops the notification.
     fn sees_newer_membership(&mut self, now: Instant, notification: &Notification) -> bool {
         let Some(text) = notification.config.as_ref().filter(|text| **text != self.text) else { return false };
-        // A text that is no configuration does not spoil the vote it came with.
+        // An invalid configuration does not invalidate the vote.
         let Ok(membership) = Membership::parse_text(text) else { return false };
         let is_newer = membership.version > self.membership.version;
         if !self.options.reconfig_enabled || !is_newer || !self.is_version_in_reach(&membership) {
@@ -420,14 +426,15 @@ impl Election {
         !same
     }
 
-    /// Whether this server may take over a configuration because of a single vote. Versions are zxids and are kept for ever, so one
-    /// that no leader reaches would end all reconfigurations. A server without a history may join any ensemble.
+    /// Whether this server may adopt a configuration from a single vote. Versions are zxids and never decrease, so a
+    /// version that no leader can reach would block all reconfigurations. A server without a history may join any
+    /// ensemble.
     fn is_version_in_reach(&self, membership: &Membership) -> bool {
         let own = u32::try_from(self.own.peer_epoch).unwrap_or(0);
         own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
     }
 
-    /// This server's role: what the configuration says, if it names it.
+    /// This server's role. The configuration takes precedence over `peerType`.
     fn peer_type(&self) -> PeerType {
         self.membership.members.get(&self.options.my_id).map_or(self.options.peer_type, |member| member.peer_type)
     }
@@ -458,7 +465,7 @@ impl Election {
         self.propose(now, self.initial());
     }
 
-    /// Makes `vote` the proposal of this round and tells all.
+    /// Makes `vote` the proposal of this round and broadcasts it.
     fn propose(&mut self, now: Instant, vote: Vote) {
         let (state, version) = (ServerState::Looking, 0);
         self.proposal = Vote { election_epoch: self.round, state, version, ..vote };
@@ -468,7 +475,7 @@ impl Election {
         self.tell_all(now);
     }
 
-    /// `sendNotifications`. The vote of a server that lost its data is told, so that the others answer, and never counts.
+    /// `sendNotifications`. A server that lost its data sends its vote only to get answers. That vote never counts.
     fn tell_all(&mut self, now: Instant) {
         let my_id = self.options.my_id;
         for to in self.voters.iter().copied().filter(|to| *to != my_id).collect::<Vec<_>>() {
@@ -506,7 +513,7 @@ impl Election {
         self.actions.push_back(ElectionAction::Send { to, notification });
     }
 
-    /// A voter's notification while this server looks (the loop of `lookForLeader`).
+    /// Counts a voter's notification while this server is looking (the loop of `lookForLeader`).
     fn count(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         let vote = Vote::of(notification);
         // The candidate has to be one that may lead in this configuration or the next.
@@ -551,7 +558,7 @@ impl Election {
             && vote.election_epoch > self.round
             && !vote.is_better_than(&self.proposal, &self.membership)
         {
-            // Not worth another round: it hears the outcome.
+            // No new round is needed: the sender will be told the outcome.
             return;
         }
         if vote.election_epoch > self.round {
@@ -603,7 +610,7 @@ impl Election {
         }
     }
 
-    /// Whether the proposal has its quorum, and is final now, later, or not yet.
+    /// Checks whether the proposal has a quorum, and sets when it becomes final.
     fn evaluate(&mut self, now: Instant) {
         let supporters = self.supporters(&self.votes, &self.proposal);
         self.is_early = false;
@@ -617,7 +624,7 @@ impl Election {
         self.is_early = self.options.decide_early && all_heard && !self.unreachable.contains(&self.proposal.leader);
     }
 
-    /// `receivedFollowingNotification`: what a server says that has a leader.
+    /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
             // Without its version, as in Apache's table: within one round the leader's id is enough.
@@ -636,14 +643,14 @@ impl Election {
             self.decide(vote, &supporters);
             return;
         }
-        // There is a leader, or is about to be: its servers are asked again soon, whatever the pause has grown to.
+        // A leader exists or soon will, so ask again soon regardless of the backoff.
         self.resend_at = self.resend_at.min(now + ASK_AGAIN);
-        // A voter of this round that has decided for another is lost to the proposal.
+        // A voter that has chosen another leader in this round no longer supports the proposal.
         self.evaluate(now);
     }
 
-    /// `checkLeader`: nobody joins a leader that has not said itself that it leads, or all would elect one that has crashed
-    /// over and over. If all say that this server leads, in the round that it is in, it does.
+    /// Whether the leader itself confirms that it leads (`checkLeader`). Without this check, servers could keep
+    /// electing a crashed leader. If the votes name this server, they must be from its current round.
     fn leads_itself(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> bool {
         if vote.leader == self.options.my_id {
             return vote.election_epoch == self.round;
@@ -661,8 +668,9 @@ impl Election {
         decides(&self.membership) && self.last_seen.as_deref().is_none_or(decides)
     }
 
-    /// Whether these, who have a leader, are enough to follow it, too: a quorum of one configuration. A reconfiguration may wait for
-    /// this very server (seed 332 of the simulator), and to follow is always safe: the leader needs both quorums, not who joins it.
+    /// Whether a leader has enough supporters for this server to join it: a quorum of either configuration. A
+    /// reconfiguration may be waiting for this server (seed 332 of the simulator). Following is always safe, because
+    /// only the leader needs both quorums.
     fn is_following(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
@@ -698,8 +706,8 @@ impl Election {
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
-        // Who lost its connection is sent again what it was told last. That must not be a vote of the election that is over: it would
-        // begin with a candidate whom nobody follows. And whoever still looks need not ask.
+        // A peer that reconnects is sent the last message again. If that were a vote from the finished election, the
+        // peer would start with a candidate that nobody follows. This also informs peers that are still looking.
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

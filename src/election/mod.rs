@@ -1,14 +1,14 @@
-//! Who leads: ZooKeeper's FastLeaderElection as a machine without I/O.
+//! Leader election: ZooKeeper's FastLeaderElection as a state machine without I/O.
 //!
-//! Every server that looks for a leader tells all voters its candidate, takes over a better one when it hears of it, and is
-//! done when a quorum has the same. Better is the one with the newer history, so whatever a quorum has acknowledged is known to
-//! the winner. An election is only a proposal: two servers may believe for a while that they lead, and broadcast (`zab`)
-//! lets at most one of them be heard by a quorum.
+//! A looking server sends its candidate to all voters, and switches when it learns of a better one. It finishes when a
+//! quorum agrees. The candidate with the newer history is better, so the winner has every write that a quorum
+//! acknowledged. The result is provisional: two servers may briefly both believe that they lead, and `zab` ensures that
+//! at most one gets a quorum.
 //!
-//! - `vote`: a vote, which of two is better, which of two say the same.
-//! - `machine`: [`Election`], rounds and the way out of them.
+//! - `vote`: votes, their order and their equality.
+//! - `machine`: [`Election`], which runs the rounds.
 //!
-//! Which connection between two servers stays, and what waits for it, is the business of the sockets (`server::peers`).
+//! `server::peers` decides which connection between two servers is kept, and queues the messages for it.
 
 mod machine;
 mod vote;

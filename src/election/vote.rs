@@ -1,10 +1,10 @@
-//! A vote, which of two is better, and which of two say the same. Sources: `Vote`, `FastLeaderElection.totalOrderPredicate`.
+//! Votes, their order and their equality. Sources: `Vote`, `FastLeaderElection.totalOrderPredicate`.
 
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::wire::election::{Notification, ServerState};
 
-/// What a server says about who should lead, or leads.
+/// A server's candidate, or its current leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
     /// The candidate, or the leader.
@@ -15,7 +15,7 @@ pub struct Vote {
     pub peer_epoch: i64,
     /// The round in which the vote was given.
     pub election_epoch: i64,
-    /// What the voter was doing.
+    /// The voter's state.
     pub state: ServerState,
     /// The version of the notification that brought it, 0 for votes of our own.
     pub version: i32,
@@ -34,7 +34,7 @@ impl Vote {
         }
     }
 
-    /// By what candidates are compared: the newer epoch, then the longer history, then the higher id.
+    /// Sort key for candidates: the newer epoch wins, then the longer history, then the higher id.
     pub(super) const fn rank(&self) -> (i64, Zxid, ServerId) {
         (self.peer_epoch, self.zxid, self.leader)
     }
@@ -44,11 +44,12 @@ impl Vote {
         membership.weight(self.leader) != 0 && self.rank() > other.rank()
     }
 
-    /// Whether the two count together (`Vote.equals`).
+    /// Whether two votes count towards the same quorum (`Vote.equals`).
     ///
-    /// In an election everything has to agree. Between servers that have a leader, zxid and round do not count, as each
-    /// remembers those of the election by which it came to its leader (ZOOKEEPER-1805); and if one of them cannot say the
-    /// established epoch (no version in its format), neither does the epoch (ZOOKEEPER-1732).
+    /// During an election, candidate, epoch, zxid and round must match. Between servers that have a leader, zxid and
+    /// round are ignored, because each server keeps the values of the election in which it joined (ZOOKEEPER-1805). The
+    /// epoch is ignored too if one vote has the unversioned format, which cannot report the established epoch
+    /// (ZOOKEEPER-1732).
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         if self.leader != other.leader {
             return false;

@@ -3,16 +3,17 @@
 //! It may be new, or it may have lost its disk with writes that it acknowledged. Then its vote could elect a leader without these writes
 //! (ZOOKEEPER-2325). Only the other servers can tell. So it first sends a vote that nobody counts ([`LOST`]), and their answers decide:
 //!
-//! - A quorum has answered, and nobody knows of an ensemble's data: this is a new ensemble. It votes like any other, but gives the rest
-//!   some time to answer before that ([`PATIENCE_WAITS`]): a server that was single until now and has all the data may start later.
-//! - Every voter has answered: it votes for the best candidate that it has heard of, and for none that is worse. What it has lost, one
-//!   of the others has, or nobody.
-//! - There is a leader: it follows that one, and is proven when it has its history.
+//! - A quorum has answered, and no answer shows ensemble data: the ensemble is new. The server votes normally, but
+//!   first gives the remaining voters time to answer ([`PATIENCE_WAITS`]). A formerly standalone server with all the
+//!   data may start late.
+//! - Every voter has answered: the server votes for the best reported candidate, and never for a worse one. If its lost
+//!   writes still exist, one of the others has them.
+//! - A leader exists: the server follows it. Its history is proven once it has received the leader's.
 //!
 //! A server without a vote does not listen, as it elects nobody. If it gains a vote while it looks for a leader, because another server
 //! tells it a newer configuration, it listens from then on.
 //!
-//! Data of epoch 0 was written by a server that stood alone: no quorum has ever acknowledged anything of it.
+//! Data of epoch 0 was written by a standalone server, so no quorum has acknowledged it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,16 +45,16 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
     vote.state != ServerState::Looking || has_history(vote, promised)
 }
 
-/// Whether this vote is for a history that a leader has begun. An epoch that this server has accepted, too, is none as long as there is no
-/// transaction: then the first leader of a new ensemble has not got further.
+/// Whether this vote shows a history that a leader has started. An epoch without transactions does not count if this
+/// server has accepted it too: the first leader of a new ensemble got no further.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
 }
 
 impl Election {
-    /// Begins to look for a leader as [`Election::start`], but listens before it votes. `promised` is the epoch that this server has
-    /// accepted. `knows_of_data`: the ensemble is not new, as this server has found out before.
+    /// Like [`Election::start`], but listens before voting. `promised` is this server's accepted epoch. `knows_of_data`
+    /// is true if this server already knows that the ensemble is not new.
     pub fn listen(
         &mut self,
         now: Instant,
@@ -70,7 +71,7 @@ impl Election {
         self.may_vote(now);
     }
 
-    /// Listens from now on, if it has a vote.
+    /// Starts listening if this server is a voter.
     fn begin_to_listen(&mut self, knows_of_data: bool) {
         let listening = Listening { knows_of_data, has_heard_history: false, heard: BTreeMap::new(), vote_at: None };
         self.listening = self.is_voter().then_some(listening);
@@ -87,7 +88,8 @@ impl Election {
         has_changed
     }
 
-    /// Whether this server listens and has heard of a history that it lacks. It must not forget that, whatever becomes of the others.
+    /// Whether this server is listening and has learned of a history that it lacks. It must remember this even if the
+    /// other servers fail.
     pub fn has_heard_history(&self) -> bool {
         self.listening.as_ref().is_some_and(|listening| listening.has_heard_history)
     }
@@ -104,7 +106,7 @@ impl Election {
     pub(super) fn hear(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         let Some(listening) = &mut self.listening else { return };
         let vote = Vote::of(notification);
-        // What was heard once stays known, even if that server is gone.
+        // Remember this even after the peer disconnects.
         listening.has_heard_history |= has_history(&vote, self.promised);
         let is_first = listening.heard.insert(from, vote).is_none();
         if is_first && vote.state == ServerState::Looking {
@@ -145,7 +147,7 @@ impl Election {
             self.listening.as_mut().expect("it listens").vote_at = due;
             return;
         }
-        // Data that a server wrote alone are better than none.
+        // A standalone server's data is better than none.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;
