@@ -1,9 +1,8 @@
-//! Expiry in buckets of one tick (Apache's `ExpiryQueue`): a timeout is rounded up to the end of its bucket, which is a grace of
-//! up to a tick, and sessions expire a bucket at a time.
+//! Session expiry in buckets of one tick (Apache's `ExpiryQueue`). Deadlines are rounded up to the end of a bucket,
+//! which adds up to a tick of grace. Sessions expire one bucket at a time.
 //!
-//! A touch does not move a session between buckets: the session notes its new bucket and stays filed where it is; when that
-//! bucket comes up, it is filed anew. Only an earlier expiry files it at once and leaves a stale entry behind, which is known by
-//! the session's own note of where it is filed.
+//! A touch only records the new deadline in the session. The session moves when its old bucket is due. If the deadline
+//! becomes earlier, the session moves at once and leaves a stale entry, which the session's `filed` field identifies.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,7 +15,7 @@ use crate::time::Instant;
 pub(super) struct ExpiryQueue {
     tick_ms: u64,
     buckets: BTreeMap<u64, Vec<SessionId>>,
-    /// Those of the last bucket that ended, with its number, who have not been taken yet.
+    /// Remaining sessions of the last bucket that ended, each with the bucket number.
     due: VecDeque<(u64, SessionId)>,
 }
 
@@ -26,8 +25,8 @@ impl ExpiryQueue {
         Self { tick_ms: u64::from(tick_ms), buckets: BTreeMap::new(), due: VecDeque::new() }
     }
 
-    /// The bucket of what expires `timeout_ms` after `now` (Apache's `roundToNextInterval`): always the next end, even for a
-    /// time that falls on one.
+    /// The bucket for a deadline `timeout_ms` after `now` (Apache's `roundToNextInterval`). A deadline exactly on a
+    /// boundary is rounded up too.
     pub(super) fn bucket(&self, now: Instant, timeout_ms: i32) -> u64 {
         now.as_millis().saturating_add_signed(i64::from(timeout_ms)) / self.tick_ms + 1
     }
@@ -41,7 +40,7 @@ impl ExpiryQueue {
         self.buckets.entry(bucket).or_default().push(id);
     }
 
-    /// Lets a session expire in `bucket`, be it earlier or later than before.
+    /// Moves a session's deadline to `bucket`, which may be earlier or later.
     pub(super) fn reschedule(&mut self, id: SessionId, expires: &mut u64, filed: &mut u64, bucket: u64) {
         *expires = bucket;
         if bucket < *filed {
@@ -50,13 +49,12 @@ impl ExpiryQueue {
         }
     }
 
-    /// Takes everybody out.
     pub(super) fn clear(&mut self) {
         self.buckets.clear();
         self.due.clear();
     }
 
-    /// Takes the next session, with its bucket, out of those buckets that have ended by `now`.
+    /// Removes and returns the next session, with its bucket, from the buckets that have ended by `now`.
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<(u64, SessionId)> {
         while self.due.is_empty() {
             let first = self.buckets.first_entry()?;

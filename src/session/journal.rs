@@ -1,12 +1,13 @@
-//! What a leader's uncommitted transactions did to its sessions: for each, how the session stood before. The way back takes as
-//! long as there is to undo, and the sessions of any version between the last commit and the newest can be told.
+//! Undo journal for a leader's sessions: each entry holds a session's state before an uncommitted transaction. A
+//! rollback takes time proportional to the entries undone. The journal also yields the sessions at any zxid since the
+//! last commit.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Session;
 use crate::ids::{SessionId, Zxid};
 
-/// In the order of the transactions. As long as the transactions that are proposed and not committed, which the replica bounds.
+/// Entries are in transaction order. The replica bounds their number by limiting uncommitted proposals.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
     entries: VecDeque<Entry>,
@@ -18,7 +19,7 @@ pub(super) struct Journal {
 struct Entry {
     zxid: Zxid,
     id: SessionId,
-    /// `None` if there was none.
+    /// `None` if the session did not exist.
     before: Option<Session>,
 }
 
@@ -37,7 +38,7 @@ impl Journal {
         self.entries.push_back(Entry { zxid, id, before });
     }
 
-    /// Forgets the way back from all up to `zxid`.
+    /// Drops the entries up to and including `zxid`.
     pub(super) fn forget_through(&mut self, zxid: Zxid) {
         while self.entries.front().is_some_and(|entry| entry.zxid <= zxid) {
             let entry = self.entries.pop_front().expect("there is a front");
@@ -45,17 +46,17 @@ impl Journal {
         }
     }
 
-    /// The newest entry, if it is behind `zxid`: to be undone.
+    /// Removes and returns the newest entry if it is after `zxid`.
     pub(super) fn pop_after(&mut self, zxid: Zxid) -> Option<(SessionId, Option<Session>)> {
         assert!(self.forgotten <= zxid, "the session changes of {} are committed and cannot be undone", self.forgotten);
         let entry = self.entries.pop_back_if(|entry| entry.zxid > zxid)?;
         Some((entry.id, entry.before))
     }
 
-    /// How the sessions that transactions behind `zxid` touched stood before all of these.
+    /// The state at `zxid` of every session that a later transaction changed.
     pub(super) fn before_all_after(&self, zxid: Zxid) -> BTreeMap<SessionId, Option<Session>> {
         assert!(self.forgotten <= zxid, "the sessions at {zxid} are forgotten: {} is committed", self.forgotten);
-        // From the newest to the oldest: the oldest has the last word.
+        // Iterate backwards, so that the oldest entry of each session wins.
         self.entries.iter().rev().take_while(|entry| entry.zxid > zxid).map(|entry| (entry.id, entry.before)).collect()
     }
 }

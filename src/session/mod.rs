@@ -1,17 +1,17 @@
-//! Sessions: who is alive, until when, on which connection, and what a client has to know to come back.
+//! The session table: timeouts, expiry, owning connections and passwords.
 //!
-//! A pure table (Apache's `SessionTrackerImpl` over its `ExpiryQueue`): the instants come in as arguments. Invariants:
-//! a session that is [closing](Sessions::set_closing) is never touched, reopened or owned again; every session that is not
-//! closing is filed in a bucket no later than the one in which it expires, so none can outlive its
-//! timeout by more than a tick.
+//! It corresponds to Apache's `SessionTrackerImpl` and `ExpiryQueue`, but reads no clock: callers pass the time.
+//! Invariants:
+//! - A [closing](Sessions::set_closing) session is never touched, reopened or given a new owner.
+//! - Every other session is in a bucket no later than its deadline, so it outlives its timeout by at most a tick.
 //!
-//! In an ensemble one server, the leader, decides when a session ends (Apache's `LeaderSessionTracker`); all others know the
-//! sessions that committed transactions have begun, let none of them expire, and report whom they have heard of
-//! (`LearnerSessionTracker`). The leader's table is ahead of what is committed: a [journal](Sessions::committed) of what
-//! its newest transactions did to the table takes them back if it loses its office.
+//! In an ensemble only the leader expires sessions (Apache's `LeaderSessionTracker`). Learners track the committed
+//! sessions and report client activity to the leader (`LearnerSessionTracker`). The leader's table includes uncommitted
+//! changes. A [journal](Sessions::committed) can undo them when the leader steps down.
 //!
-//! The end of a session with very many ephemerals takes several transactions. From the first one on its timeout is [`ENDING_MS`], in the log
-//! and in snapshots, too. Such a session is closing whatever happens: whoever decides next lets it expire at once.
+//! Closing a session with very many ephemerals takes several transactions. The first one sets its timeout to
+//! [`ENDING_MS`], also in the log and in snapshots. Such a session stays closing, and expires at once after a restart
+//! or under the next leader.
 
 mod expiry;
 mod journal;
@@ -29,25 +29,25 @@ pub use self::password::{Passwords, check_password, generation_of, password};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::time::{Instant, WallTime};
 
-/// A connection, by whatever number the server gives it; requests of any other connection find the session moved.
+/// Identifies the connection that owns a session. Requests on any other connection fail with "session moved".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(transparent)]
 pub struct Owner(pub u64);
 
 impl Owner {
-    /// Marks the links of learners. A connection's number has its generation, which is never 0, in the bits from 32 to 55;
-    /// these have none, so that they meet no connection's.
+    /// Marks learner links. A client connection has a nonzero generation in bits 32 to 55. These bits are zero for
+    /// links, so the two never collide.
     const LEARNER: u64 = 0xFF << 56;
 
-    /// Of a request that came when its session had moved already, and was kept: whatever its session lives on by the time that it is
-    /// looked at, it has moved for this one. No connection has this number: none has a slot of 2^32 - 1.
+    /// Marks a queued request whose session has moved. The request fails even if the session moves back before it is
+    /// processed. No connection has this value, because none has slot 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
-    /// Of a request that this server does not accept from the one that forwards it: it is refused as if its session had moved, also if it ends
-    /// the session.
+    /// Marks a request that the learner was not allowed to forward. It is rejected as if its session had moved, even if
+    /// it is a `closeSession`.
     pub const BARRED: Self = Self(u64::MAX - 1);
 
-    /// A learner's link, behind which its client's connection is.
+    /// The owner of sessions whose clients are connected to the learner on `link`.
     pub const fn learner(link: u32) -> Self {
         Self(Self::LEARNER | link as u64)
     }
@@ -61,53 +61,52 @@ impl Owner {
 /// Why a session may not be used (Apache's `SessionTracker.checkSession`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SessionError {
-    /// There is none of this id: never was, or is gone.
+    /// The session never existed or has ended.
     Unknown,
-    /// It is on its way out.
+    /// The session is being closed.
     Closing,
-    /// It lives on another connection by now.
+    /// Another connection owns the session.
     Moved,
 }
 
-/// One session.
 #[derive(Clone, Copy, Debug)]
 struct Session {
-    /// What the transaction that created it says, and what a snapshot keeps.
+    /// The timeout in the creating transaction and in snapshots.
     timeout_ms: i32,
-    /// What its newest connection negotiated: this is what a touch is worth.
+    /// The timeout that the newest connection negotiated. Touches use this one.
     granted_ms: i32,
     owner: Option<Owner>,
     closing: bool,
-    /// On a learner: its client has been heard of since the last report.
+    /// On a learner: the client was active since the last report.
     touched: bool,
     /// When it expires, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
-    /// The bucket that really holds it: not later than `expires`; on a learner [`UNFILED`].
+    /// The bucket that holds the session, never later than `expires`. [`UNFILED`] on a learner.
     filed: u64,
 }
 
-/// Most sessions in one report. It has to fit into a packet that every leader takes: Apache's has room for 170,000.
+/// Maximum sessions per report. The packet must fit every leader's limit; Apache's allows 170,000.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// In no bucket, and earlier than all of them: no earlier expiry files it.
+/// Marks a session that is in no bucket. It sorts before all buckets, so rescheduling never queues the session.
 const UNFILED: u64 = 0;
 
-/// What a dump says of one session.
+/// One session in the output of `dump`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionInfo {
-    /// Which.
+    /// The session id.
     pub session: SessionId,
     /// The timeout it was created with.
     pub timeout_ms: i32,
-    /// The connection that it lives on.
+    /// The owning connection.
     pub owner: Option<Owner>,
-    /// When it expires if it is not heard of: the end of a bucket.
+    /// When the session expires unless it is touched. Always the end of a bucket.
     pub expires: Instant,
-    /// Whether it is on its way out.
+    /// Whether the session is being closed.
     pub closing: bool,
 }
 
-/// The timeout of a session whose end has begun. No client gets it: a session with it would expire at once.
+/// The timeout that marks a partly closed session. No client is granted it, because its session would expire at once.
 pub const ENDING_MS: i32 = 0;
 
 /// All sessions of the node.
@@ -119,20 +118,20 @@ pub struct Sessions {
     /// See [`Sessions::take_keyed_id`].
     next_keyed: KeyedIds,
     duty: Duty,
-    /// On a learner: who has been heard of since the last report.
+    /// On a learner: the sessions touched since the last report.
     touched: Vec<SessionId>,
-    /// On a leader: what may have to be undone.
+    /// On a leader: undo information for uncommitted changes.
     journal: Journal,
 }
 
-/// What the table is for.
+/// The table's mode, which depends on the server's role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Duty {
-    /// The server is alone: it lets sessions expire.
+    /// Standalone: expires sessions.
     Alone,
-    /// It leads: it lets sessions expire, and journals what is not yet committed.
+    /// Leading: expires sessions and journals uncommitted changes.
     Leader,
-    /// It follows, observes or looks for a leader: no session expires, and touches are collected.
+    /// Following, observing or looking: expires no sessions and collects touches.
     Learner,
 }
 
@@ -142,14 +141,14 @@ const CONTAINER_OWNER: i64 = i64::MIN;
 /// The first session id of a server that starts now: its own id in the top byte, the time below, zeros at the end
 /// (Apache's `SessionTrackerImpl.initializeNextSessionId`, ZOOKEEPER-1622).
 ///
-/// The time is the wall's, not the machine's since boot as in Apache: a reboot must not begin with ids that were given before.
+/// Apache uses the time since boot. This uses the wall clock, so that ids are not reused after a reboot.
 pub const fn first_id(server: ServerId, now: WallTime) -> SessionId {
     let time = ((now.0 << 24).cast_unsigned() >> 8).cast_signed();
     let id = time | (server.0 << 56);
     SessionId(if id == CONTAINER_OWNER || id == 0 { id + 1 } else { id })
 }
 
-/// The timeout that a client gets: what it asks for, within the server's bounds.
+/// Clamps the requested timeout to the server's bounds.
 pub const fn negotiate(asked_ms: i32, min_ms: i32, max_ms: i32) -> i32 {
     // The order matters where an operator has set the bounds the wrong way round: Apache lets the maximum win.
     let at_least = if asked_ms < min_ms { min_ms } else { asked_ms };
@@ -157,7 +156,7 @@ pub const fn negotiate(asked_ms: i32, min_ms: i32, max_ms: i32) -> i32 {
 }
 
 impl Sessions {
-    /// None yet. `tick_ms` is the width of a bucket; ids are given from `first` on.
+    /// Creates an empty table. `tick_ms` is the bucket width, and ids start at `first`.
     pub fn new(tick_ms: u32, first: SessionId) -> Self {
         Self {
             by_id: HashMap::with_hasher(FixedState::with_seed(0)),
@@ -170,14 +169,13 @@ impl Sessions {
         }
     }
 
-    /// What the table is for at present.
+    /// The current mode.
     pub const fn duty(&self) -> Duty {
         self.duty
     }
 
-    /// Takes up the leader's duty: every session gets its whole timeout anew, because nobody can say how long ago its client was
-    /// heard while there was no leader (Apache makes a new tracker of what is committed). Nobody owns a session until
-    /// its client is heard of again.
+    /// Switches to leader mode. Every timeout restarts, because client activity during the election is unknown (Apache
+    /// builds a new tracker from the committed sessions). Sessions have no owner until their clients return.
     pub fn lead(&mut self, now: Instant) {
         self.rest(Duty::Leader);
         for (id, session) in &mut self.by_id {
@@ -187,16 +185,16 @@ impl Sessions {
         }
     }
 
-    /// Takes up a learner's duty. What a leader did that was not committed has to be [undone](Self::undo_after) before.
+    /// Switches to learner mode. Uncommitted changes must be [undone](Self::undo_after) first.
     ///
     /// # Panics
-    /// If it was not.
+    /// If the journal is not empty.
     pub fn learn(&mut self) {
         assert!(self.journal.is_empty(), "the sessions of transactions that were never committed must be undone first");
         self.rest(Duty::Learner);
     }
 
-    /// Forgets all that belongs to a duty. What was about to close is open again if its end was not committed.
+    /// Resets all state of the previous mode. Closing sessions become live again unless their close was committed.
     fn rest(&mut self, duty: Duty) {
         self.duty = duty;
         self.queue.clear();
@@ -208,7 +206,7 @@ impl Sessions {
         }
     }
 
-    /// Replaces all sessions, as a snapshot tells them; the duty stays.
+    /// Replaces all sessions with those of a snapshot. The mode does not change.
     pub fn replace(&mut self, sessions: impl IntoIterator<Item = (SessionId, i32)>, now: Instant) {
         self.by_id.clear();
         self.journal.clear();
@@ -218,8 +216,8 @@ impl Sessions {
         }
     }
 
-    /// Transaction `zxid` creates a session, or touches the one that is there already and gives it the timeout (Apache's
-    /// `trackSession` and `commitSession`). Says whether it is new.
+    /// Creates a session in transaction `zxid`, or touches an existing one and sets its timeout (Apache's
+    /// `trackSession` and `commitSession`). Returns whether the session is new.
     pub fn create(&mut self, zxid: Zxid, id: SessionId, timeout_ms: i32, owner: Option<Owner>, now: Instant) -> bool {
         self.journal(zxid, id);
         let is_new = self.add(id, timeout_ms, owner, now);
@@ -232,8 +230,8 @@ impl Sessions {
         is_new
     }
 
-    /// Transaction `zxid` begins the end of a session, which more transactions continue. Returns the connection that it lived on. It
-    /// [expires](Self::expire) only for whoever takes up the duty later.
+    /// Starts a multi-transaction close with transaction `zxid`, and returns the session's owner. The session
+    /// [expires](Self::expire) only after a restart or under a later leader.
     pub fn begin_end(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
@@ -242,23 +240,23 @@ impl Sessions {
         session.owner
     }
 
-    /// Whether its end has begun with a transaction.
+    /// Whether a multi-transaction close of the session has started.
     pub fn is_ending(&self, id: SessionId) -> bool {
         self.timeout_ms(id) == Some(ENDING_MS)
     }
 
-    /// Transaction `zxid` ends a session. Returns the connection that it lived on.
+    /// Removes a session in transaction `zxid`, and returns its owner.
     pub fn close(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         self.by_id.remove(&id)?.owner
     }
 
-    /// All transactions up to this one are committed: nothing of theirs will be undone.
+    /// Drops the undo information of the committed transactions up to `through`.
     pub fn committed(&mut self, through: Zxid) {
         self.journal.forget_through(through);
     }
 
-    /// Takes back what all transactions behind `zxid` did; what is left stays. To be followed by [`Self::learn`].
+    /// Undoes the changes of all transactions after `zxid`, and keeps the earlier ones. Call [`Self::learn`] next.
     pub fn undo_after(&mut self, zxid: Zxid) {
         while let Some((id, before)) = self.journal.pop_after(zxid) {
             match before {
@@ -269,11 +267,11 @@ impl Sessions {
         self.journal.clear();
     }
 
-    /// All sessions as they were behind transaction `zxid`, which is the newest or one that may still be undone; for a snapshot
-    /// of the tree's version of the same zxid. In no particular order.
+    /// All sessions as of transaction `zxid`, unordered, for a snapshot of the tree at the same zxid. Later
+    /// transactions must still be undoable.
     ///
     /// # Panics
-    /// If a later transaction is [committed](Self::committed) already and has touched the table: then it is not known any more.
+    /// If a later transaction that changed the table is already [committed](Self::committed).
     pub fn at(&self, zxid: Zxid) -> Vec<(SessionId, i32)> {
         let then = self.journal.before_all_after(zxid);
         let unchanged = self.iter().filter(|(id, _)| !then.contains_key(id));
@@ -287,8 +285,8 @@ impl Sessions {
         }
     }
 
-    /// On a learner: who has been heard of since the last call, with the timeout that its touch is worth (Apache's
-    /// `LearnerSessionTracker.snapshot`, for the answer to a ping). In no particular order.
+    /// On a learner: takes the sessions touched since the last call, unordered, with their negotiated timeouts. They go
+    /// into the ping response (Apache's `LearnerSessionTracker.snapshot`).
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
         let by_id = &mut self.by_id;
         let still_there = |id: SessionId| {
@@ -299,10 +297,10 @@ impl Sessions {
         std::mem::replace(&mut self.touched, rest).into_iter().filter_map(still_there).collect()
     }
 
-    /// On a leader: the learner behind `link` has heard of it, and says what that is worth.
+    /// On a leader: applies a touch that the learner on `link` reported, with the reported timeout.
     ///
     /// # Errors
-    /// If the session does not live behind this link. Its timeout is not extended then.
+    /// If the session is unknown, closing or has another owner. Its deadline is then not extended.
     pub fn touch_for(
         &mut self,
         id: SessionId,
@@ -315,17 +313,17 @@ impl Sessions {
         Ok(())
     }
 
-    /// How many there are.
+    /// The number of sessions.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no sessions.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// The next free id. It is taken by this: no later call returns it.
+    /// Allocates an unused id. No later call returns it again.
     pub fn take_id(&mut self) -> SessionId {
         loop {
             let id = self.next_id;
@@ -336,7 +334,7 @@ impl Sessions {
         }
     }
 
-    /// The next free id that names this generation of the key from which the session's password follows.
+    /// Allocates an unused id that encodes this generation of the session password key.
     pub fn take_keyed_id(&mut self, generation: u8) -> SessionId {
         loop {
             let id = self.next_keyed.next(generation);
@@ -346,7 +344,7 @@ impl Sessions {
         }
     }
 
-    /// Adds a session, or touches the one that is there already (Apache's `trackSession`). Says whether it is new.
+    /// Adds a session, or touches an existing one (Apache's `trackSession`). Returns whether the session is new.
     pub fn add(&mut self, id: SessionId, timeout_ms: i32, owner: Option<Owner>, now: Instant) -> bool {
         let expires = self.queue.bucket(now, timeout_ms);
         if let Some(session) = self.by_id.get_mut(&id) {
@@ -366,19 +364,19 @@ impl Sessions {
         true
     }
 
-    /// Forgets a session: its closing has been applied. Says whether it was there.
+    /// Removes a session whose close has been applied. Returns whether it existed.
     pub fn remove(&mut self, id: SessionId) -> bool {
         self.by_id.remove(&id).is_some()
     }
 
-    /// Its client was heard at `heard`. False if there is no such session or it is closing.
+    /// Records client activity at `heard`. Returns false if the session is unknown or closing.
     ///
-    /// Touches may come late and in any order (they travel in batches): an earlier one never shortens a session's life.
+    /// Touches are batched, so they may arrive late and out of order. A touch never makes the deadline earlier.
     pub fn touch(&mut self, id: SessionId, heard: Instant) -> bool {
         let Some(session) = self.by_id.get_mut(&id).filter(|session| !session.closing) else { return false };
         let expires = self.queue.bucket(heard, session.granted_ms);
-        // The bucket that holds it is left as it is: when it comes up, the session is filed anew. One move a timeout
-        // instead of one a touch.
+        // The session moves only when its current bucket is due. That costs one move per timeout instead of one per
+        // touch.
         session.expires = session.expires.max(expires);
         if self.duty == Duty::Learner && !std::mem::replace(&mut session.touched, true) {
             self.touched.push(id);
@@ -386,19 +384,18 @@ impl Sessions {
         true
     }
 
-    /// The client on `owner` was heard at `heard`, see [`Self::touch`]. A connection that the session has left does not keep it
-    /// alive.
+    /// Like [`Self::touch`], but checks `owner`, so that a session's old connection does not keep it alive.
     ///
     /// # Errors
-    /// If the session is over, or lives on another connection.
+    /// If the session is unknown, closing or has another owner.
     pub fn touch_by(&mut self, id: SessionId, owner: Owner, heard: Instant) -> Result<(), SessionError> {
         live_on(&mut self.by_id, id, owner)?;
         self.touch(id, heard);
         Ok(())
     }
 
-    /// Its client is back on `owner` with a timeout of its own (Apache's `revalidateSession`). Returns the connection that it
-    /// lived on before.
+    /// Moves a session to `owner` with a newly negotiated timeout (Apache's `revalidateSession`). Returns the previous
+    /// owner, if different.
     pub fn reopen(
         &mut self,
         id: SessionId,
@@ -416,8 +413,8 @@ impl Sessions {
         Ok(session.owner.replace(owner).filter(|before| *before != owner))
     }
 
-    /// Whether `owner` may act for it. The first that asks for a session that has none becomes its owner (Apache's
-    /// `checkSession`): so after a restart.
+    /// Checks that `owner` may use the session (Apache's `checkSession`). If the session has no owner, as after a
+    /// restart, `owner` takes it.
     pub fn check(&mut self, id: SessionId, owner: Owner) -> Result<(), SessionError> {
         let session = self.by_id.get_mut(&id).ok_or(SessionError::Unknown)?;
         if session.closing {
@@ -429,22 +426,22 @@ impl Sessions {
         if *session.owner.get_or_insert(owner) == owner { Ok(()) } else { Err(SessionError::Moved) }
     }
 
-    /// Whether it is there and not closing.
+    /// Whether the session exists and is not closing.
     pub fn is_live(&self, id: SessionId) -> bool {
         self.by_id.get(&id).is_some_and(|session| !session.closing)
     }
 
-    /// Whether it is there and closing.
+    /// Whether the session exists and is closing.
     pub fn is_closing(&self, id: SessionId) -> bool {
         self.by_id.get(&id).is_some_and(|session| session.closing)
     }
 
-    /// The connection that it lives on.
+    /// The connection that owns the session.
     pub fn owner(&self, id: SessionId) -> Option<Owner> {
         self.by_id.get(&id)?.owner
     }
 
-    /// It lives on `owner` from now on.
+    /// Changes the owner. Fails if the session is unknown or closing.
     pub fn set_owner(&mut self, id: SessionId, owner: Owner) -> Result<(), SessionError> {
         let session = self.by_id.get_mut(&id).ok_or(SessionError::Unknown)?;
         if session.closing {
@@ -454,7 +451,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// It is on its way out: nothing but its end may happen to it.
+    /// Marks the session as closing. From now on it can only be closed.
     pub fn set_closing(&mut self, id: SessionId) {
         if let Some(session) = self.by_id.get_mut(&id) {
             session.closing = true;
@@ -466,16 +463,18 @@ impl Sessions {
         Some(self.by_id.get(&id)?.timeout_ms)
     }
 
-    /// The sessions whose time is up at `now`, all set closing by this. The caller closes them through the log.
+    /// Marks all sessions that have timed out by `now` as closing, and returns them. The caller closes them through the
+    /// log.
     pub fn expire(&mut self, now: Instant) -> Vec<SessionId> {
         std::iter::from_fn(|| self.expire_next(now)).collect()
     }
 
-    /// The next one of them. The others can still be heard of.
+    /// Like `expire`, for one session. The other due sessions can still be touched.
     pub fn expire_next(&mut self, now: Instant) -> Option<SessionId> {
         while let Some((bucket, id)) = self.queue.pop_due(now) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
-            // Closing ones end anyway, unless somebody else has begun that; those filed elsewhere have left a stale entry here.
+            // Skip closing sessions, unless the close was inherited from an earlier leader or run. Also skip stale
+            // entries.
             let ends_anyway = session.closing && session.timeout_ms != ENDING_MS;
             if ends_anyway || session.filed != bucket {
                 continue;
@@ -491,7 +490,7 @@ impl Sessions {
         None
     }
 
-    /// When [`Self::expire`] has to look again; it may then find that all of them have been heard of.
+    /// When to call [`Self::expire`] next. That call finds nothing if all due sessions have been touched.
     pub fn next_expiry(&self) -> Option<Instant> {
         self.queue.next_due()
     }
@@ -525,7 +524,7 @@ impl Sessions {
     }
 }
 
-/// The session, if it is alive and no other connection than `owner` has it.
+/// The session, if it is live and is unowned or owned by `owner`.
 fn live_on(
     by_id: &mut HashMap<SessionId, Session, FixedState>,
     id: SessionId,

@@ -1,8 +1,8 @@
-//! The passwords with which clients come back to their sessions.
+//! Session passwords, which clients present when they reconnect.
 //!
-//! Apache's servers derive a session's password from its id (`ZooKeeperServer.generatePasswd`): the first bytes of `java.util.Random`
-//! seeded with the id and a constant. Ids are consecutive and stand in the stat of every ephemeral, so any client can take over and end
-//! the session of another.
+//! Apache derives the password from the session id (`ZooKeeperServer.generatePasswd`): the first bytes of
+//! `java.util.Random` seeded with the id and a constant. Ids are consecutive and appear in the stat of every ephemeral,
+//! so any client can take over and close another's session.
 //!
 //! Therefore the members of an ensemble share a random key ([`SessionKey`]) while all of them can use it, and the ids of new sessions name its
 //! generation. Such a session has a password derived from the key and the id. All other sessions have Apache's, so sessions from before
@@ -30,7 +30,7 @@ pub fn password(session: SessionId) -> Password {
     let mut password = [0; PASSWORD_LEN];
     for word in password.chunks_exact_mut(4) {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
-        // Java hands out the upper 32 of the 48 bits, lowest byte first: so the word read backwards.
+        // Java returns the upper 32 of the 48 bits, lowest byte first.
         let mut bytes = u32::try_from(state >> 16).expect("48 bits without the lower 16 are 32").to_be_bytes();
         bytes.reverse();
         word.copy_from_slice(&bytes);
@@ -49,7 +49,7 @@ fn is_equal(right: &Password, given: &[u8]) -> bool {
         && given.iter().zip(right).fold(0, |differs, (given, right)| differs | (given ^ right)) == 0
 }
 
-/// The passwords of sessions, as this key has them.
+/// Derives and checks session passwords with an optional key.
 #[derive(Clone, Copy, Debug)]
 pub struct Passwords(pub Option<SessionKey>);
 
@@ -84,11 +84,11 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// Marks an id that names a generation: these two bits below the server's number are 0 and 1. In Apache's ids they are so after nine years
-/// without a reboot, and in those of our earlier releases from 2048 on.
+/// Marks an id that encodes a key generation: the two bits below the server id are `01`. Apache's ids have this pattern
+/// only after nine years of uptime, and those of our earlier releases only from the year 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
-/// Where the generation stands, in six bits.
+/// Position of the six generation bits.
 const GENERATION_SHIFT: u32 = 48;
 
 /// The generation of the key that was in use when this id was chosen; none for all other ids.
@@ -97,7 +97,8 @@ pub const fn generation_of(session: SessionId) -> Option<u8> {
     if id & MARK_MASK == MARK { Some((id >> GENERATION_SHIFT) as u8 & 0x3F) } else { None }
 }
 
-/// Chooses ids that name a generation: the server's number, the generation, and 48 bits that begin with the time of the start.
+/// Allocates ids that consist of the server id, the key generation, and a 48-bit counter initialized from the start
+/// time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyedIds {
     server: u64,
@@ -107,7 +108,8 @@ pub(super) struct KeyedIds {
 impl KeyedIds {
     const LOW: u64 = (1 << GENERATION_SHIFT) - 1;
 
-    /// With server and time as in the server's first id ([`first_id`](super::first_id)), and room for 256 sessions a millisecond.
+    /// Takes server id and time from the server's first id ([`first_id`](super::first_id)). Allows for 256 sessions per
+    /// millisecond.
     pub(super) const fn new(first: SessionId) -> Self {
         let first = first.0.cast_unsigned();
         Self { server: first & !(u64::MAX >> 8), next: (first >> 16 << 8) & Self::LOW }
@@ -159,10 +161,10 @@ mod tests {
         }
         let (one, other) = (ids.next(1), ids.next(1));
         assert_eq!(other.0 - one.0, 1);
-        // A later start goes on behind the ids of the one before.
+        // After a restart, ids are higher than those of the previous run.
         let later = KeyedIds::new(first_id(ServerId(0xFE), WallTime(1_798_000_001_000))).next(1);
         assert!(later.0 > other.0 + 200_000);
-        // Neither Apache's ids nor those of earlier releases do.
+        // Ids from Apache and from earlier releases encode no generation.
         for ms in [0, 1_000_000_000, 200_000_000_000, 1_767_000_000_000, 1_798_000_000_000, 2_300_000_000_000] {
             assert_eq!(generation_of(first_id(ServerId(1), WallTime(ms))), None, "{ms}");
         }
