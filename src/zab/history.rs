@@ -1,9 +1,13 @@
-//! The last committed records, kept in memory so that a learner that was away for a moment gets only what it missed (Apache's
-//! `ZKDatabase.committedLog`).
+//! An in-memory ring of recently committed records, so that a briefly disconnected learner receives only the records it
+//! missed (Apache's `ZKDatabase.committedLog`).
 //!
-//! Invariants: records are contiguous ([`follows`]); `base` is the zxid right before the first of them, so that everything
-//! after `base` is here; `last_processed` is what the tree holds, equal to the last record or the start of a later epoch.
-//! A gap, which a correct history never has, empties the ring: a DIFF never spreads a hole (ZOOKEEPER-4925, 4352).
+//! Invariants:
+//! - Records are contiguous ([`follows`]).
+//! - `base` is the zxid just before the first record, so the ring has everything after `base`.
+//! - `last_processed` is the tree's zxid: the last record, or the start of a later epoch.
+//!
+//! A correct history has no gaps. A gap empties the ring, so that a DIFF never passes it on (ZOOKEEPER-4925,
+//! ZOOKEEPER-4352).
 
 use std::collections::VecDeque;
 
@@ -12,22 +16,24 @@ use bytes::Bytes;
 use super::follows;
 use crate::ids::{Epoch, Zxid};
 
-/// How much is kept.
+/// Size limits of the history.
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryOptions {
-    /// Most bytes of records.
+    /// Maximum total size of the records, in bytes.
     pub bytes_max: usize,
-    /// Most records.
+    /// Maximum number of records.
     pub count_max: usize,
-    /// So many are kept even if they are more than `bytes_max` (Apache keeps 500 of any size).
+    /// Number of records kept even if they exceed `bytes_max` (Apache keeps 500 of any size).
     pub count_min: usize,
-    /// Bytes of records that a learner which catches up is sent at once. With no more than this missing it gets live traffic.
+    /// Bytes of records sent at a time during catch-up. A learner that lacks no more than this switches to live
+    /// traffic.
     pub piece_bytes: usize,
 }
 
 impl Default for HistoryOptions {
     fn default() -> Self {
-        // By bytes, nearly always: a hundred thousand small records are written within a second. Each takes 40 bytes more here.
+        // The byte limit should nearly always apply first, because 100,000 small records are only a second of writes.
+        // Each record has 40 bytes of overhead here.
         Self { bytes_max: 64 << 20, count_max: 500_000, count_min: 500, piece_bytes: 4 << 20 }
     }
 }
@@ -43,12 +49,12 @@ pub struct History {
 }
 
 impl History {
-    /// Without records; the tree is at `last_processed`.
+    /// Creates an empty history for a tree at `last_processed`.
     pub fn new(options: HistoryOptions, last_processed: Zxid) -> Self {
         Self { options, records: VecDeque::new(), bytes: 0, base: last_processed, last_processed }
     }
 
-    /// From what recovery read: the tree was at `base` before the first of `records`, in order.
+    /// Creates a history from recovered `records`, in order. `base` is the tree's zxid before the first one.
     pub fn recovered(options: HistoryOptions, base: Zxid, records: impl IntoIterator<Item = (Zxid, Bytes)>) -> Self {
         let mut history = Self::new(options, base);
         for (zxid, record) in records {
@@ -57,10 +63,10 @@ impl History {
         history
     }
 
-    /// A record that is committed and was applied to the tree.
+    /// Appends a committed record that was applied to the tree.
     ///
     /// # Panics
-    /// If it is not later than what was pushed before: then it was applied twice.
+    /// If `zxid` does not increase, which means that the record was applied twice.
     pub fn push(&mut self, zxid: Zxid, record: Bytes) {
         assert!(
             zxid > self.last_processed,
@@ -85,17 +91,17 @@ impl History {
         }
     }
 
-    /// A leader of `epoch` is established: what the tree holds is now the start of that epoch, as Apache's servers say too.
+    /// Advances `last_processed` to the start of `epoch` when its leader is established, as Apache does.
     pub fn epoch_started(&mut self, epoch: Epoch) {
         self.last_processed = self.last_processed.max(Zxid::new(epoch, 0));
     }
 
-    /// Everything was replaced by a snapshot at `zxid`.
+    /// Clears the history after a snapshot at `zxid` replaced the state.
     pub fn reset(&mut self, zxid: Zxid) {
         *self = Self::new(self.options, zxid);
     }
 
-    /// The log was cut behind `to`.
+    /// Drops the records after `to`, to match a truncated log.
     pub fn truncate(&mut self, to: Zxid) {
         if to < self.base {
             return self.reset(to);
@@ -112,12 +118,12 @@ impl History {
         self.options.piece_bytes
     }
 
-    /// What the tree holds.
+    /// The tree's zxid.
     pub const fn last_processed(&self) -> Zxid {
         self.last_processed
     }
 
-    /// The zxid right before the first record: whoever holds exactly this needs the records and nothing else.
+    /// The zxid just before the first record. A learner at this zxid needs exactly the records in the ring.
     pub const fn base(&self) -> Zxid {
         self.base
     }
@@ -137,7 +143,7 @@ impl History {
         self.records.len()
     }
 
-    /// How many bytes they take.
+    /// Total size of the records, in bytes.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }

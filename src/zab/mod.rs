@@ -1,19 +1,20 @@
-//! ZAB, ZooKeeper's atomic broadcast, as two machines without I/O: a [`Leader`] with a link to each learner, and a [`Learner`]
-//! (follower or observer) with its one link to the leader. A transaction is a zxid and bytes to them.
+//! ZAB, ZooKeeper's atomic broadcast, as two state machines without I/O. A [`Leader`] has a link to each learner, and a
+//! [`Learner`] (follower or observer) has one link to the leader. Both treat a transaction as a zxid and bytes.
 //!
 //! Both speak Apache's protocol (3.4 and later) on the wire, so either side of a link may be an Apache server.
 //!
 //! # How the caller drives them
 //!
-//! Events go in as calls, then everything that [`Leader::poll`] or [`Learner::poll`] gives is carried out, in order, before the
-//! next event goes in. `now` never goes back. Replies of the disk (`epochs_saved`, `durable`, `truncated`,
-//! `snapshot_installed`) answer requests of the *same* machine: when a term of office ends, the caller waits until the disk has
-//! answered everything that was asked before it makes the machine of the next term. What it gives to that machine as the last
-//! zxid of its log is durable.
+//! Report each event with a method call. Before the next event, perform all actions from [`Leader::poll`] or
+//! [`Learner::poll`] in order. `now` must never decrease.
 //!
-//! # Save, then say
+//! Disk completions (`epochs_saved`, `durable`, `truncated`, `snapshot_installed`) must go to the *same* state machine
+//! that made the request. So when a term ends, wait for all pending disk operations before creating the next state
+//! machine. The last zxid passed to it must be durable.
 //!
-//! | promise | is said only after |
+//! # Persist before sending
+//!
+//! | promise | is made only after |
 //! |---|---|
 //! | LEADERINFO (leader) | acceptedEpoch is saved |
 //! | the leader's own vote in NEWLEADER's quorum | currentEpoch is saved |
@@ -22,38 +23,39 @@
 //! | ACK of NEWLEADER (learner) | its history is durable, *then* currentEpoch is saved (ZOOKEEPER-4646, 4643, 3911) |
 //! | ACK of a proposal (learner) | its log has it, and NEWLEADER was acknowledged before (ZOOKEEPER-4685) |
 //!
-//! # What an unfinished synchronisation leaves behind
+//! # State after an interrupted synchronization
 //!
-//! A learner changes its durable state in steps of which each leaves a history that some leader had, cut somewhere
-//! (ZOOKEEPER-3642, 5094): a DIFF appends committed records one behind the other; TRUNC is one durable step, and only then
-//! follow appends; a snapshot is built beside the old state and replaces it in one durable step. So after
-//! [`LearnerAction::Abandon`], at any point:
-//! - a snapshot that was being received is discarded, with everything that was read of it;
-//! - a truncation or an installation that was asked for is waited for, then the state is taken from the disk;
-//! - records that were appended stay; the last one durable is the last zxid of the next term;
-//! - the tree holds what `Commit` told; if a later `Truncate` goes below that, the state has to be built anew from the disk.
+//! Each durable step of a learner leaves a prefix of some leader's history (ZOOKEEPER-3642, ZOOKEEPER-5094). A DIFF
+//! appends committed records in order. TRUNC is one durable step that completes before any append. A snapshot is built
+//! beside the old state and replaces it atomically. So after [`LearnerAction::Abandon`], at any point:
+//! - The caller discards a partly received snapshot.
+//! - The caller waits for a pending truncation or installation, then uses the state on disk.
+//! - Appended records stay. The last durable one is the last zxid for the next term.
+//! - The tree includes every `Commit`. If a later `Truncate` goes below that, the caller rebuilds the state from disk.
 //!
-//! A history that ends in epoch e holds all that the leader of e began with, as records arrive in order. Therefore the epoch
-//! of the last record may stand above a currentEpoch that was saved before, and both machines use the greater of the two. The
-//! opposite, a currentEpoch above the history, is what ZOOKEEPER-4643 was, and cannot come about.
+//! Records arrive in order, so a history that ends in epoch e contains the whole initial history of e's leader. The
+//! epoch of the last record may therefore exceed the saved currentEpoch, and both state machines use the greater of the
+//! two. The opposite case, a currentEpoch ahead of the history (ZOOKEEPER-4643), cannot occur.
+//!
+//! # Modules
 //!
 //! - `history`: the last committed records, from which a DIFF is made.
-//! - `leader`: `discovery` (epochs), `sync` (DIFF, TRUNC or SNAP), `catch_up` (committed records until NEWLEADER), `broadcast`
-//!   (proposals, acks, commits, syncs), `link`.
+//! - `leader`: `discovery` (epochs), `sync` (DIFF, TRUNC or SNAP), `catch_up` (committed records until NEWLEADER),
+//!   `broadcast` (proposals, acks, commits, syncs), `link`.
 //! - `learner`: `handshake`, `sync` (until UPTODATE), `follow` (afterwards).
 //!
 //! # Reconfiguration
 //!
-//! A transaction of type reconfig holds a configuration, and its zxid is that configuration's version. From its proposal on a
-//! quorum of the configuration before *and* of the new one is needed, for what comes behind it and for the leader to stay
-//! alive; when it is committed the new one alone counts. Whoever acknowledges it has saved it as last seen before, and elects,
-//! leads and follows by both configurations until one of them wins: so of two leaders one always lacks a quorum.
-//! - `leader::reconfig`: both quorums, who is to lead, and the end of a leader that is not; a leader that begins with a
-//!   configuration that its predecessor proposed completes it with its NEWLEADER.
-//! - A learner hears of a configuration by its proposal ([`LearnerAction::ConfigurationSeen`]) and that it holds by
-//!   COMMITANDACTIVATE, INFORMANDACTIVATE, or UPTODATE for the one that came with NEWLEADER
-//!   ([`LearnerAction::ConfigurationActivated`]). That one is not what this term has only proposed: our leader does not send it, and
-//!   of an Apache leader, who does, a learner waits for the commit.
+//! A reconfig transaction contains a configuration, whose version is the transaction's zxid. Once it is proposed, the
+//! leader needs a quorum of the old *and* the new configuration to commit later records and to stay leader. After the
+//! commit only the new one counts. A server saves the configuration as last seen before acknowledging it. It then
+//! votes, leads and follows under both configurations until one wins. So two leaders can never both have a quorum.
+//! - `leader::reconfig` tracks both quorums, chooses the next leader and hands over to it. A new leader completes its
+//!   predecessor's pending reconfiguration with NEWLEADER.
+//! - A learner first sees a configuration in its proposal ([`LearnerAction::ConfigurationSeen`]). COMMITANDACTIVATE or
+//!   INFORMANDACTIVATE activates it, and UPTODATE activates the one in NEWLEADER
+//!   ([`LearnerAction::ConfigurationActivated`]). UPTODATE does not activate an uncommitted configuration of this term.
+//!   Our leader never puts one in NEWLEADER. If an Apache leader does, the learner waits for the commit.
 
 mod history;
 mod leader;
@@ -77,21 +79,23 @@ pub use leader::{
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 
-/// One connection of the quorum port, as the shell numbers them.
+/// Identifies a connection to the quorum port. The caller assigns the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u32);
 
-/// Highest epoch that is entered; an accepted epoch at or above it is a peer's mistake, as epochs are 32 bits of a signed zxid.
+/// The highest usable epoch, because an epoch is the upper 32 bits of a signed zxid. A learner that reports an accepted
+/// epoch at or above it is rejected.
 pub const EPOCH_MAX: Epoch = Epoch(i32::MAX as u32 - 1);
 
 /// The zxid in the PING of a learner that is still receiving or installing a snapshot. The first PING with another zxid shows that the
 /// snapshot is installed.
 const INSTALLING: Zxid = Zxid(-1);
 
-/// Room for actions that is kept while there are none: a synchronisation may bring hundreds of thousands at once.
+/// Maximum capacity that an empty action queue keeps. Synchronization can queue hundreds of thousands of actions at
+/// once.
 const ACTIONS_KEEP: usize = 1 << 14;
 
-/// What one of the machines wants done next. What a burst has left allocated is given back behind the last.
+/// Pops the next action. Frees the memory of a burst once the queue is empty.
 fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
     let action = actions.pop_front();
     if action.is_none() && actions.capacity() > ACTIONS_KEEP {
@@ -100,7 +104,7 @@ fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
     action
 }
 
-/// What a leader lets servers do that no configuration names. They never vote.
+/// How a leader treats servers that are in no configuration. They never vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Strangers {
     /// They cannot follow.
@@ -111,51 +115,52 @@ pub enum Strangers {
     Accepted,
 }
 
-/// What both machines need to know.
+/// Settings for leader and learner.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// This server.
     pub my_id: ServerId,
     /// `tickTime`, in milliseconds.
     pub tick_ms: u64,
-    /// `initLimit`, in ticks: for finding an epoch, for synchronisation.
+    /// `initLimit`, in ticks: the timeout for choosing an epoch and for synchronization.
     pub init_limit: u32,
-    /// `syncLimit`, in ticks: how long a synchronised peer may be silent.
+    /// `syncLimit`, in ticks: how long a synchronized peer may be silent.
     pub sync_limit: u32,
-    /// The configuration that holds.
+    /// The active configuration.
     pub membership: Arc<Membership>,
     /// A newer one that was proposed and may be committed (Apache's last seen verifier). Quorums then need both.
     pub last_seen: Option<Arc<Membership>>,
-    /// Whether configurations change (`reconfigEnabled`). Without it nobody takes one over (ZOOKEEPER-3829).
+    /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
     /// `leader.maxTimeToWaitForEpoch`, in milliseconds: how long a leader without a quorum ignores that its voters look for
     /// another one. `None`: until initLimit ends.
     pub max_time_to_wait_for_epoch_ms: Option<u64>,
-    /// How long an elected leader waits for a quorum that says which epochs it has accepted, in milliseconds; never longer than
-    /// initLimit. Those that elected it come at once; if they do not, it was elected by votes of the past, and the others may
-    /// have another leader by now.
+    /// How long an elected leader waits for a quorum to report their accepted epochs, in milliseconds, capped at
+    /// initLimit. Its voters normally connect at once. If they do not, their votes were stale and they may have another
+    /// leader by now.
     pub epoch_patience_ms: u64,
-    /// Of a leader: what servers may do that no configuration names.
+    /// For a leader: how to treat servers that are in no configuration.
     pub strangers: Strangers,
     /// `zookeeper.forceSnapshotSync` of a leader: always send a snapshot.
     pub force_snapshot_sync: bool,
-    /// Of a learner, for one attempt: hide what it has, so that the leader sends a snapshot. Set it after an
-    /// [`LearnerAction::Abandon`] that asks for it, for the same leader. Such a learner does not count in the leader's epoch quorum,
-    /// so it must not come like this to one that still has to win its epoch.
+    /// For a learner, for one attempt: hide the local history, so that the leader sends a snapshot. Set it when
+    /// reconnecting to the same leader after a [`LearnerAction::Abandon`] that asks for it. Such a learner does not
+    /// count towards the quorum that establishes an epoch, so the leader must already have that quorum.
     pub want_snapshot: bool,
-    /// For a leader: learners get longer records, which only earlier releases wrote, in a snapshot. Apache's reject them.
+    /// For a leader: the longest record in a DIFF. Longer ones, which only earlier releases wrote, force a snapshot
+    /// because Apache's learners reject them.
     pub record_bytes_max: usize,
-    /// Of a learner: the epoch that a quorum of the other members reports for its leader, or 0. Without it the leader's epoch has
-    /// to be within [`Epoch::LEAP_MAX`] of what this server has accepted.
+    /// For a learner: the leader's epoch as reported by a quorum of other members, or 0. If 0, the leader's epoch must
+    /// be within [`Epoch::LEAP_MAX`] of this server's accepted epoch.
     pub reported_epoch: Epoch,
-    /// Which history the data of this server is of.
+    /// The history id of this server's data.
     pub history: HistoryId,
     /// For a leader: whether other servers may know that id. If not, it was drawn just now.
     pub is_named: bool,
     /// Whether this server's history certainly has all writes that it has acknowledged. If not, a leader may not count this learner towards
     /// the quorum that establishes its epoch.
     pub is_counted: bool,
-    /// What this server says of the key for sessions' passwords.
+    /// This server's use of the session password key, as reported to peers.
     pub key: KeyUse,
 }
 
@@ -202,7 +207,7 @@ impl Options {
         Duration::from_millis(self.tick_ms * u64::from(self.sync_limit))
     }
 
-    /// Whether `server` votes in a configuration that counts.
+    /// Whether `server` is a voter in the committed or the proposed configuration.
     fn is_participant(&self, server: ServerId) -> bool {
         self.configurations().any(|configuration| configuration.is_participant(server))
     }
@@ -214,17 +219,17 @@ impl Options {
         self.is_participant(server) && !(is_observer && self.membership.is_participant(server))
     }
 
-    /// Whether a configuration that counts names `server`, with or without a vote.
+    /// Whether `server` is a voter or observer in the committed or the proposed configuration.
     fn is_member(&self, server: ServerId) -> bool {
         self.configurations().any(|configuration| configuration.members.contains_key(&server))
     }
 
-    /// Whether these servers are a quorum of every configuration that counts.
+    /// Whether these servers are a quorum of both the committed and the proposed configuration.
     fn contains_quorum(&self, servers: &[ServerId]) -> bool {
         self.configurations().all(|configuration| configuration.contains_quorum(servers.iter().copied()))
     }
 
-    /// Whether no quorum of any configuration that counts can do without all of these servers.
+    /// Whether every quorum of either configuration contains at least one of these servers.
     fn is_in_every_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.configurations().all(|configuration| {
             let others = configuration.participants().map(|member| member.id).filter(|id| !servers.contains(id));
@@ -245,7 +250,7 @@ impl Options {
         self.last_seen.as_ref().filter(|newer| newer.version > self.membership.version).unwrap_or(&self.membership)
     }
 
-    /// The same without a newer configuration that is proposed.
+    /// Whether these servers are a quorum of the committed configuration.
     fn is_committed_quorum(&self, servers: &[ServerId]) -> bool {
         self.membership.contains_quorum(servers.iter().copied())
     }
@@ -256,7 +261,7 @@ impl Options {
     }
 }
 
-/// Whether a history may go from `last` to `next` with nothing between: the next of the epoch, or the first of a later one
+/// Whether `next` can directly follow `last`: it is the next zxid of the same epoch, or the first of a later epoch
 /// (ZOOKEEPER-4925).
 pub const fn follows(last: Zxid, next: Zxid) -> bool {
     if next.epoch().0 == last.epoch().0 {

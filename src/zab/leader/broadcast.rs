@@ -1,8 +1,8 @@
 //! Proposals, acks, commits, pings and syncs of an established leader (`Leader.propose`, `processAck`, `tryToCommit`,
 //! `processSync`).
 //!
-//! Acks are collected by the calls and counted once, when the caller asks what to do: a batch of acks makes one count. An ACK
-//! covers everything that was proposed on its link up to its zxid, as a link is FIFO and a learner has one log.
+//! ACKs are recorded on arrival and counted when the caller polls, once per batch. An ACK covers all proposals on its
+//! link up to its zxid, because a link is FIFO and a learner has a single log.
 
 use bytes::Bytes;
 
@@ -12,10 +12,10 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, withheld};
 use crate::zab::follows;
 
-/// Most sessions that one ping names as moved. Those beyond it are named when the learner hears of their clients again.
+/// Maximum number of moved sessions in one ping. Any others are sent when the learner next reports activity for them.
 const MOVED_MAX: usize = 4096;
 
-/// A record that a quorum does not hold yet.
+/// An uncommitted proposal.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
     pub(super) zxid: Zxid,
@@ -23,17 +23,17 @@ pub(super) struct Proposal {
     /// See [`Leader::propose`].
     ends_batch: bool,
 }
-/// Most syncs of learners that are not yet answered; the learner that brings one more is closed.
+/// Maximum number of pending syncs. A learner whose sync exceeds the limit is disconnected.
 const SYNCS_MAX: usize = 1 << 18;
 
 /// A sync that is not yet answered.
 #[derive(Debug)]
 pub(super) struct PendingSync {
-    /// Whose; `None` for this server's own clients.
+    /// The requesting learner, or `None` for this server's own clients.
     pub(super) link: Option<LinkId>,
-    /// What has to be committed before.
+    /// The sync waits until this zxid is committed.
     after: Zxid,
-    /// The ping round that has to be answered by a quorum before: it began after the sync came.
+    /// The sync waits until a quorum answers this ping round, the first one after its arrival.
     round: u64,
 }
 
@@ -53,8 +53,8 @@ impl Leader {
     /// At the last zxid of the epoch nothing is proposed, the leader steps down instead (ZOOKEEPER-1277): the caller drops the
     /// transaction with everything else that is not committed.
     ///
-    /// Records are committed up to one that `ends_batch`, never in the middle: the caller has a version of its state at these
-    /// places only, and a learner may need the state at what is committed.
+    /// A commit always ends at a record with `ends_batch`. The caller has versions of its state only at those points,
+    /// and a learner may need a snapshot of the committed state.
     ///
     /// # Panics
     /// If the leader is not established, or the zxid is not the next one.
@@ -89,14 +89,14 @@ impl Leader {
         self.outstanding.push_back(Proposal { zxid, record, ends_batch });
     }
 
-    /// The leader's own log holds everything up to here.
+    /// Reports that the leader's own log is durable up to `through`.
     pub fn durable(&mut self, _now: Instant, through: Zxid) {
         self.durable = self.durable.max(through);
         self.acks_changed = true;
     }
 
-    /// An ACK of a proposal. Ignored: those of an epoch's start (the second ACK of the learner's synchronisation), of what is
-    /// committed, and of what was never proposed.
+    /// Records the ACK of a proposal. Ignores ACKs for the start of an epoch (the second ACK of synchronization),
+    /// duplicates, and ACKs for zxids never proposed.
     pub(super) fn ack(&mut self, id: LinkId, zxid: Zxid) {
         let Some(link) = self.links.get_mut(&id) else { return };
         if zxid.counter() == 0 || zxid > self.last_proposed || zxid <= link.acked {
@@ -109,12 +109,12 @@ impl Leader {
         }
     }
 
-    /// Commits, strictly in order, what a quorum of every configuration holds.
+    /// Commits, strictly in order, the proposals that a quorum of every configuration has acknowledged.
     pub(super) fn commit_what_a_quorum_holds(&mut self) {
         if self.phase != LeaderPhase::Established {
             return;
         }
-        // Behind a reconfiguration other servers decide than before it.
+        // Proposals after a reconfiguration need a different quorum.
         while self.retires_at_tick.is_none() && self.commit_up_to_a_reconfiguration() {}
         if self.retires_at_tick.is_some() {
             return;
@@ -126,7 +126,7 @@ impl Leader {
         self.answer_questions();
     }
 
-    /// Whether it came to one.
+    /// Returns whether it committed a reconfiguration.
     fn commit_up_to_a_reconfiguration(&mut self) -> bool {
         let mut acks = vec![(self.durable, self.options.my_id)];
         acks.extend(self.links.values().filter(|link| link.has_joined()).map(|link| (link.acked, link.server)));
@@ -135,15 +135,15 @@ impl Leader {
             self.outstanding.iter().take_while(|proposal| proposal.zxid <= held).filter(|proposal| proposal.ends_batch);
         let Some(through) = whole.last().map(|proposal| proposal.zxid) else { return false };
         let reconfigures = self.reconfiguration == Some(through);
-        // Who leads next is decided by what is acknowledged beyond the reconfiguration.
+        // The next leader is chosen by how far each learner has acknowledged beyond the reconfiguration.
         let designated = reconfigures.then(|| self.designated_leader(through));
         while let Some(Proposal { zxid, record, .. }) =
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
         {
             self.outstanding_bytes -= record.len();
-            // A quorum has taken this after every sync that waits for what is before it, so these are confirmed. They are
-            // answered first: Apache's learners take what comes back in the order in which they sent it, and one that
-            // got a later write's COMMIT before the SYNC would answer none of its clients any more.
+            // A quorum acknowledged this proposal, which confirms every sync that arrived before it. Answer those
+            // first, because Apache's learners expect responses in request order. One that receives a later write's
+            // COMMIT before the SYNC stops answering all its clients.
             self.answer_syncs_while(|sync| sync.after < zxid);
             let activates = designated.filter(|_| zxid == through);
             for (id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {
@@ -173,8 +173,8 @@ impl Leader {
         reconfigures
     }
 
-    /// The last record that may be committed now: up to a reconfiguration what a quorum of the present configuration has, it and
-    /// what comes behind it only with a quorum of the new one.
+    /// The last zxid that may be committed now. Records before a reconfiguration need a quorum of the current
+    /// configuration. The reconfiguration and later records need a quorum of the new one too.
     fn held_at_present(&self, acks: Vec<(Zxid, ServerId)>) -> Option<Zxid> {
         let by_all = self.held_by_quorum(acks.clone(), self.committed);
         let Some(reconfiguration) = self.reconfiguration else { return by_all };
@@ -205,9 +205,8 @@ impl Leader {
         (1..=servers.len()).find(|count| is_quorum(&servers[..*count])).map(|count| reached[count - 1].0)
     }
 
-    /// A client of a learner, or of this server itself, asks for a sync; `after` is the last transaction made before it, whether
-    /// it is proposed yet or not. A learner is sent SYNC, for this server [`LeaderAction::SyncDone`] is the answer; those of
-    /// each are answered in order.
+    /// Queues a client's sync. `after` is the last transaction created before it, even if not yet proposed. The answer
+    /// is a SYNC packet for a learner, or [`LeaderAction::SyncDone`] for this server. Each gets its answers in order.
     pub fn sync_request(&mut self, link: Option<LinkId>, after: Zxid) {
         if self.phase != LeaderPhase::Established || link.is_some_and(|link| !self.links.contains_key(&link)) {
             return;
@@ -217,7 +216,7 @@ impl Leader {
         {
             return self.close(link, format!("more than {SYNCS_MAX} pending sync requests"));
         }
-        // A round that is on its way may have been answered before the sync came: the next one counts.
+        // The current round may have been answered before the sync arrived, so wait for the next.
         let round = self.ping_round + 1;
         self.syncs.push_back(PendingSync { link, after, round });
         if self.confirmed_round == self.ping_round {
@@ -226,7 +225,7 @@ impl Leader {
         self.acks_changed = true;
     }
 
-    /// A new round: whoever answers it followed this leader at that time.
+    /// Starts a ping round. An answer proves that the learner still followed this leader when the round started.
     pub(super) fn ping_all(&mut self) {
         self.ping_round += 1;
         self.rounds.began(self.ping_round, self.now);
@@ -238,19 +237,19 @@ impl Leader {
         self.acks_changed = true;
     }
 
-    /// Whether this learner knows ends of sessions that take several transactions.
+    /// Whether this learner supports closing a session in several transactions.
     pub fn knows_steps(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|link| self.ending_in_steps.contains(&link.server))
     }
 
-    /// Whether everybody does who may lead next, as far as this leader can tell.
+    /// Whether all possible next leaders are known to support closing a session in several transactions.
     pub fn may_end_in_steps(&self) -> bool {
         let voters = self.options.membership.participants().map(|member| member.id);
         voters.filter(|id| *id != self.options.my_id).all(|id| self.ending_in_steps.contains(&id))
     }
 
-    /// A session that lived behind this learner has moved to another server. The learner is told at once, with a ping: Apache's
-    /// learners answer such a ping like any other.
+    /// Tells a learner at once, with a ping, that one of its sessions has moved to another server. Apache's learners
+    /// treat this as an ordinary ping.
     pub fn moved_away(&mut self, link: LinkId, session: SessionId) {
         self.still_elsewhere(link, session);
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
@@ -259,8 +258,9 @@ impl Leader {
         }
     }
 
-    /// The answer to [`LeaderAction::Revalidate`] for a session that this learner may not have. Apache's learners can only be told that a session
-    /// is over, which would end it for its client: there the client gets no answer, and tries another server.
+    /// Answers [`LeaderAction::Revalidate`] for a session that this learner may not own. An Apache learner could only
+    /// be told that the session has expired, which is final for the client. So its client gets no answer and tries
+    /// another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
@@ -270,8 +270,8 @@ impl Leader {
         }
     }
 
-    /// This learner has heard of the client of a session that lives elsewhere. It is told with the next ping. Not at once: a learner
-    /// of Apache's does not close the connection, and would be pinged as often as that client asks for something.
+    /// Tells a learner with the next ping that a session it touched has moved. An Apache learner does not close the
+    /// connection, so pinging at once would cause a ping for every request of that client.
     pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);

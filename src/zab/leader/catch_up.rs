@@ -1,18 +1,20 @@
-//! Sends a learner what was committed since its synchronization began, at the pace of its connection, until NEWLEADER.
+//! Sends a learner the records committed since its synchronization began, at the pace of its connection, until
+//! NEWLEADER.
 //!
-//! Clients write while a learner receives and installs a snapshot. Live traffic for the learner would fill the leader's memory meanwhile.
-//! So the learner first gets the committed records in pieces, each after the previous one has left. They come from the [`History`] in
-//! memory, or from the log on disk if that does not reach back far enough. After the last piece come NEWLEADER and live traffic.
+//! Clients keep writing while a learner receives and installs a snapshot. Queuing that live traffic would fill the
+//! leader's memory. So the learner first gets the committed records in pieces, each after the previous one has been
+//! sent. They come from the [`History`], or from the log on disk if the history is too short. NEWLEADER and live
+//! traffic follow the last piece.
 //!
-//! A snapshot that has left may take the learner minutes to install. So this server's learners report that they are still installing
-//! ([`INSTALLING`]), and get nothing until they have finished. Apache's learners send nothing before NEWLEADER, so they get the rest at
+//! Installing a snapshot can take minutes. Our learners report that they are still installing ([`INSTALLING`]), and
+//! receive nothing until they finish. Apache's learners send nothing before NEWLEADER, so they receive the rest at
 //! once.
 //!
-//! Between NEWLEADER and its ACK, a learner saves its state, and an Apache learner installs its snapshot. For members, the leader queues live
-//! traffic in memory during that time. A server that no configuration names is paused: the leader sends it nothing until the ACK arrives. Then
-//! the leader sends the transactions committed since, in pieces, followed by UPTODATE and live traffic. For a learner this is the same order of
-//! packets as when clients write a lot. Only the activation of a reconfiguration cannot be sent later, so it closes these links
-//! ([`Leader::close_paused`]).
+//! Between NEWLEADER and its ACK, a learner saves its state, and an Apache learner installs its snapshot. For members,
+//! the leader queues live traffic in memory during that time. A non-member is paused: the leader sends it nothing until
+//! the ACK arrives. The leader then sends the transactions committed since, in pieces, followed by UPTODATE and live
+//! traffic. The learner sees the same packet order as under heavy write load. Only the activation of a reconfiguration
+//! cannot be sent later, so it closes these links ([`Leader::close_paused`]).
 //!
 //! A learner that is slower than the writes never catches up. It costs the leader one piece of memory, and the log segments that it still
 //! needs ([`Leader::log_needed`]), up to a limit.
@@ -27,11 +29,13 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
-/// Live traffic that may wait in memory for a learner before its signs of life no longer prolong the wait for its ACK of NEWLEADER.
+/// Once this much live traffic is queued for a learner, its keep-alive pings no longer extend the deadline for its ACK
+/// of NEWLEADER.
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
-    /// Everything sent on this link before [`LeaderAction::TellWhenSent`] has left. `history` is what the tree holds.
+    /// Reports that everything queued on this link before [`LeaderAction::TellWhenSent`] has been sent. `history` must
+    /// match the tree.
     pub fn sent(&mut self, now: Instant, id: LinkId, history: &History) {
         self.sync_progress(now, id);
         self.catch_up(id, history);
@@ -39,8 +43,8 @@ impl Leader {
 
     /// A synchronizing learner reports that it is alive, and whether it is still installing the snapshot.
     ///
-    /// This counts only after the snapshot has left. Otherwise a peer that reads nothing could keep a link, and with it a version of the
-    /// tree, for as long as it likes.
+    /// This counts only after the snapshot has been sent. Otherwise a peer that reads nothing could hold a link, and a
+    /// version of the tree, indefinitely.
     pub(super) fn sign_of_life(&mut self, now: Instant, id: LinkId, sign: &QuorumPacket, history: &History) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.is_installing = sign.zxid == INSTALLING;
@@ -55,7 +59,7 @@ impl Leader {
         }
     }
 
-    /// Goes on with learners that waited for this server's own log. To be called now and then.
+    /// Resumes the catch-up of learners that waited for this server's own log. Call it periodically.
     pub fn look_into_log(&mut self, history: &History) {
         let waiting = self.links.iter().filter(|(_, link)| link.is_waiting).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
@@ -63,13 +67,13 @@ impl Leader {
         }
     }
 
-    /// The log on disk is needed after this zxid, for learners that catch up; `None`: not for them.
+    /// The zxid after which the log must be kept for learners that are catching up, or `None` if there are none.
     pub fn log_needed(&self) -> Option<Zxid> {
         let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Stage::Paused;
         self.links.values().filter(needs_log).map(|link| link.taken).min()
     }
 
-    /// Sends the next records, or the last with NEWLEADER. Everything before them has left.
+    /// Sends the next piece of records, and NEWLEADER after the last piece. All earlier pieces have been sent.
     pub(super) fn catch_up(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_catching_up()) else { return };
         let mut sent = link.sent;
@@ -104,7 +108,7 @@ impl Leader {
     }
 
     fn send_log(&mut self, id: LinkId, after: Zxid, history: &History) {
-        // A quorum may have committed what this server's own disk does not hold yet.
+        // A quorum may have committed records that are not on this server's disk yet.
         let through = history.last_record().min(self.durable);
         if let Some(link) = self.links.get_mut(&id) {
             link.is_waiting = through <= after;
@@ -122,7 +126,7 @@ impl Leader {
         }
     }
 
-    /// The learner has everything that is committed.
+    /// Called when all committed records have been queued for the learner.
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
@@ -145,7 +149,8 @@ impl Leader {
         self.catch_up(id, history);
     }
 
-    /// A reconfiguration was activated. Learners that are sent it later, as history, would not activate it.
+    /// Called when a reconfiguration is activated. Paused learners would receive it as history, and would not activate
+    /// it.
     pub(super) fn close_paused(&mut self) {
         for id in [self.links_in(Stage::Paused), self.links_in(Stage::Resuming)].concat() {
             self.close(
@@ -155,7 +160,7 @@ impl Leader {
         }
     }
 
-    /// The learner has everything that is committed: what is proposed comes next, then live traffic.
+    /// Sends the uncommitted proposals to a learner that has all committed records, and switches it to live traffic.
     fn go_live(&mut self, id: LinkId, stage: Stage) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = stage;
@@ -169,7 +174,7 @@ impl Leader {
         }
     }
 
-    /// What is sent as committed and what is sent as proposed must be everything.
+    /// Checks that there is no gap between the history and the uncommitted proposals.
     pub(super) fn assert_is_committed(&self, history: &History) {
         let expected = if self.committed.counter() == 0 { self.summary.last } else { self.committed };
         // `last_processed` may also be the start of an earlier epoch in which nothing was proposed.

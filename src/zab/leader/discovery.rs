@@ -1,4 +1,4 @@
-//! From the won election to the established leader: the epoch, who accepts it, who holds the history
+//! Establishes an elected leader: chooses the epoch, then waits for a quorum to accept it and to acknowledge NEWLEADER
 //! (`getEpochToPropose`, `waitForEpochAck`, `waitForNewLeaderAck`, `startZkServer`).
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType,
 use crate::zab::{EPOCH_MAX, History, Strangers};
 
 impl Leader {
-    /// The first packet: who is it, and which epoch has it accepted?
+    /// Handles a learner's first packet, which carries its id and its accepted epoch.
     pub(super) fn greeting(&mut self, now: Instant, id: LinkId, packet: &QuorumPacket) -> Result<(), String> {
         let observer = match packet.kind {
             PacketType::FOLLOWERINFO => false,
@@ -51,7 +51,7 @@ impl Leader {
         if self.keeps_waiting(now, id, server, packet) {
             return Ok(());
         }
-        // An older link of the same server is one that it has given up.
+        // The server has abandoned any older link.
         let old = self.links.iter().find(|(_, link)| link.stage > Stage::Greeting && link.server == server);
         if let Some(old) = old.map(|(old, _)| *old) {
             self.close(old, format!("server {} reconnected", server.0));
@@ -71,7 +71,7 @@ impl Leader {
         }
         self.limit_strangers();
         if is_collecting {
-            // Whom the configuration does not name is not waited for: it may find that this leader's epoch is too early for it.
+            // A non-member does not affect the epoch, so it may find the epoch too low to join.
             if self.options.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }
@@ -83,7 +83,7 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            // One with the data of another ensemble hears the epoch, and does not join.
+            // A member with another ensemble's data is sent the epoch, and refuses to join.
             && !info.history.contradicts(self.options.history)
         {
             Self::check_leap(server, accepted, self.epoch)?;
@@ -103,7 +103,7 @@ impl Leader {
         }
     }
 
-    /// Whether a promise may be of this ensemble; see [`Epoch::LEAP_MAX`].
+    /// Checks that an accepted epoch is plausible for this ensemble; see [`Epoch::LEAP_MAX`].
     fn check_leap(server: ServerId, accepted: Epoch, epoch: Epoch) -> Result<(), String> {
         if accepted.is_in_reach_of(epoch) {
             return Ok(());
@@ -114,7 +114,7 @@ impl Leader {
         ))
     }
 
-    /// With a quorum the epoch is fixed; it is saved before anybody hears of it.
+    /// Fixes the epoch once a quorum has connected. The epoch is saved before it is announced.
     pub(super) fn try_decide_epoch(&mut self) {
         if self.has_quorum(&self.connecting) {
             self.phase = LeaderPhase::SavingAccepted;
@@ -144,7 +144,7 @@ impl Leader {
         }
     }
 
-    /// ACKEPOCH: the learner promises to follow nobody of an earlier epoch, and says where its history ends.
+    /// Handles ACKEPOCH: the learner promises to follow no leader of an earlier epoch, and reports its last zxid.
     pub(super) fn ack_epoch(
         &mut self,
         now: Instant,
@@ -165,7 +165,7 @@ impl Leader {
             return Ok(());
         }
         link.stage = Stage::AwaitEpochQuorum;
-        // -1: it has accepted this epoch before, perhaps from another; then it does not count.
+        // -1 means that the learner does not count: it accepted this epoch before, perhaps from another leader.
         let theirs = u32::try_from(current).ok().map(|current| Summary { current: Epoch(current), last: packet.zxid });
         let ahead = theirs.filter(|theirs| *theirs > self.summary);
         if theirs.is_some() && packet.zxid >= Zxid::ZERO && self.options.decides_term(server, observer) {
@@ -206,11 +206,11 @@ impl Leader {
         true
     }
 
-    /// What comes first after NEWLEADER: the ACK for it.
+    /// Handles the first packet after NEWLEADER, normally its ACK.
     ///
-    /// Apache's 3.8 learners log what they were sent while they acknowledge NEWLEADER, and an ACK of a proposal may overtake
-    /// it (ZOOKEEPER-4685). Taking that for the ACK of NEWLEADER would be wrong, and so would hanging up: it is kept, and
-    /// counts once NEWLEADER is acknowledged.
+    /// Apache 3.8 learners log records while they acknowledge NEWLEADER, so the ACK of a proposal may arrive first
+    /// (ZOOKEEPER-4685). That is neither the ACK of NEWLEADER nor an error. It is recorded, and counts once NEWLEADER
+    /// is acknowledged.
     pub(super) fn first_ack(
         &mut self,
         now: Instant,
@@ -252,7 +252,7 @@ impl Leader {
     }
 
     pub(super) fn try_establish(&mut self, now: Instant) {
-        // The leader itself has to hold the epoch (its own ack comes with that), whoever else does.
+        // The leader must have saved the epoch itself, which counts as its own ACK. A quorum of others is not enough.
         if self.phase != LeaderPhase::Synchronising || !self.has_quorum(&self.new_leader_acks) {
             return;
         }
@@ -268,8 +268,8 @@ impl Leader {
             self.up_to_date(now, id);
         }
         if self.retires_at_tick.is_none() {
-            // The ACK that established this leader may have waited while this process stood still. Clients are answered once a quorum has
-            // answered this ping.
+            // The ACK that established this leader may be stale if this process was suspended. Clients are answered
+            // once a quorum has answered this ping.
             self.now = now;
             self.ping_all();
         }
@@ -287,8 +287,8 @@ impl Leader {
         }
     }
 
-    /// A voter who elected this leader looks for another one (`reportLookingSid`, ZOOKEEPER-3109): after
-    /// `leader.maxTimeToWaitForEpoch` without an epoch there is no point in waiting until initLimit.
+    /// Reports that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). If there is no epoch
+    /// after `leader.maxTimeToWaitForEpoch`, the leader steps down without waiting for initLimit.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
         let Some(wait) = self.options.max_time_to_wait_for_epoch_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs
@@ -303,7 +303,7 @@ impl Leader {
         self.links.iter().filter(|(_, link)| link.stage == stage).map(|(id, _)| *id).collect()
     }
 
-    /// A quorum that has the leader in it.
+    /// Whether `servers` are a quorum that includes the leader.
     fn has_quorum<'a>(&self, servers: impl IntoIterator<Item = &'a ServerId>) -> bool {
         let servers: Vec<_> = servers.into_iter().copied().collect();
         servers.contains(&self.options.my_id) && self.options.contains_quorum(&servers)

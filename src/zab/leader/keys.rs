@@ -11,25 +11,25 @@ use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
-/// After the key is withdrawn: how long clients have to connect again before the server joins for which it was withdrawn. Java's client waits
-/// up to a second.
+/// Time for clients to reconnect after the key is withdrawn, before the server without key support joins. The Java
+/// client waits up to a second.
 const RECONNECT: Duration = Duration::from_secs(2);
 
-/// What the leader knows of the key.
+/// The leader's view of the session password key.
 #[derive(Debug, Default)]
 pub(super) struct Keys {
     is_in_use: bool,
     withdrawn: Option<Instant>,
-    /// When a server was last connected that cannot use one.
+    /// When a server without key support was last connected.
     unable_seen: Option<Instant>,
     /// See [`Leader::take_key_news`].
     has_news: bool,
 }
 
-/// What has to happen to the key.
+/// The change to the key that the leader must propose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyPlan {
-    /// All members can use one: bring it into use, or propose it again for those that do not know it.
+    /// All members support keys: activate one, or propose it again for members that lack it.
     Use,
     /// A server cannot use it: withdraw it.
     Withdraw,
@@ -43,16 +43,17 @@ impl Leader {
         }
     }
 
-    /// Whether a server has said since the last call what it can do.
+    /// Whether a server has reported its key support since the last call.
     pub const fn take_key_news(&mut self) -> bool {
         std::mem::replace(&mut self.keys.has_news, false)
     }
 
-    /// What has to happen to the key, if `own` is what this server can do and the key's state is `is_in_use`.
+    /// Decides whether to activate or withdraw the key. `own` is this server's key support.
     ///
-    /// A server that was connected and cannot use a key may only be restarting: the next key waits for `initLimit`.
+    /// A server without key support that has disconnected may only be restarting, so the next key waits for
+    /// `initLimit`.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
-        // Clients depend on no server that is limited, and anybody can be one.
+        // Ignore untrusted non-members: clients do not depend on them, and anybody can connect as one.
         let counts = |link: &&Link| link.held.is_some() || link.stage > Stage::Greeting && !self.is_limited(link);
         let said = || self.links.values().filter(counts).map(|link| link.key);
         let is_any = |key| said().any(|said| said == key);
@@ -65,7 +66,7 @@ impl Leader {
             return is_any(KeyUse::Unused).then_some(KeyPlan::Use);
         }
         if is_any(KeyUse::InUse) {
-            // This server has its history from one that does not know keys, and that learner has not.
+            // This server got its history from a server without key support, while that learner still uses the key.
             return Some(KeyPlan::Withdraw);
         }
         let may_come_back = self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.init_timeout());
@@ -75,15 +76,15 @@ impl Leader {
         (!may_come_back && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
     }
 
-    /// The plan is proposed, so all learners that can use a key will know it.
+    /// Records that the plan was proposed, so that all learners with key support will receive it.
     pub fn key_proposed(&mut self, plan: KeyPlan) {
         for link in self.links.values_mut().filter(|link| link.key != KeyUse::Unable) {
             link.key = if plan == KeyPlan::Use { KeyUse::InUse } else { KeyUse::Unused };
         }
     }
 
-    /// Whether this server, which has just said who it is, has to wait until clients can come back to their sessions through it. Then its
-    /// first packet is kept.
+    /// Whether a connecting server must wait until clients have passwords that it can check. If so, its first packet is
+    /// kept for later.
     pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, server: ServerId, packet: &QuorumPacket) -> bool {
         let key = KeyUse::read(packet);
         let counts = self.options.is_member(server) || self.options.strangers == Strangers::Accepted;
@@ -95,7 +96,7 @@ impl Leader {
         waits
     }
 
-    /// When a server may join that cannot use the key; none if not before the key is withdrawn.
+    /// When a server without key support may join. `None` if the key must be withdrawn first.
     fn admits_unable_at(&self) -> Option<Instant> {
         let ticks = |count| Duration::from_millis(self.options.tick_ms) * count;
         match (self.phase, self.keys.is_in_use) {
@@ -140,7 +141,7 @@ impl Leader {
 }
 
 impl Link {
-    /// Whether the server has said who it is, even if it has to wait.
+    /// Whether the server has sent its id, even if it still waits to join.
     fn has_said_who(&self) -> bool {
         self.stage > Stage::Greeting || self.held.is_some()
     }

@@ -18,7 +18,7 @@ use crate::time::Instant;
 /// When the rounds of pings began.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
-    /// Those that no quorum has answered, oldest first.
+    /// Rounds that no quorum has answered yet, oldest first.
     open: VecDeque<(u64, Instant)>,
     /// When a quorum is last known to have followed.
     confirmed_at: Option<Instant>,
@@ -29,7 +29,7 @@ impl Rounds {
         self.open.push_back((round, now));
     }
 
-    /// A quorum has answered this round, and with it all before.
+    /// Records that a quorum has answered this round, and thus all earlier ones.
     pub(super) fn confirmed(&mut self, round: u64) {
         while let Some((_, began)) = self.open.pop_front_if(|(open, _)| *open <= round) {
             self.confirmed_at = self.confirmed_at.max(Some(began));
@@ -38,7 +38,7 @@ impl Rounds {
 }
 
 impl Leader {
-    /// Until when this leader may answer reads; the past if it has to hear from a quorum first.
+    /// Until when this leader may answer reads. The time is in the past if a quorum must confirm the leader first.
     pub fn serves_until(&self) -> Instant {
         self.rounds.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.lease())
     }
@@ -52,7 +52,7 @@ impl Leader {
         }
     }
 
-    /// Extends the lease by what followers have sent, if the answers to pings are late.
+    /// Extends the lease based on other packets from followers, if ping responses are late.
     pub(super) fn count_signs_of_life(&mut self) {
         let confirmed_at = self.rounds.confirmed_at.unwrap_or_default();
         if self.now.since(confirmed_at) < self.half_tick {

@@ -1,4 +1,4 @@
-//! What the leader knows about one link (Apache's `LearnerHandler`).
+//! The leader's state for one learner connection (Apache's `LearnerHandler`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,32 +8,32 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
 use crate::wire::session_key::KeyUse;
 
-/// Most pings that a learner may owe an answer to; it is sent no more until it answers. What it sends besides decides whether
+/// Maximum unanswered pings per learner. At the limit no more are sent, and the learner's other packets decide whether
 /// it is alive.
 const PINGS_MAX: usize = 1024;
 
-/// How far the handshake has come; see the module page of `zab` for what each step waits on.
+/// Handshake progress. The `zab` module documentation lists what each step waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Stage {
-    /// Nothing came yet; FOLLOWERINFO or OBSERVERINFO has to be first.
+    /// Waiting for the first packet, FOLLOWERINFO or OBSERVERINFO.
     Greeting,
-    /// It said who it is; the epoch is not yet decided and saved, or it has promised a later one.
+    /// The learner has sent its id. The epoch is not yet chosen and saved, or the learner has accepted a later one.
     AwaitEpoch,
-    /// LEADERINFO went out.
+    /// LEADERINFO was sent.
     AwaitAckEpoch,
-    /// ACKEPOCH came; a quorum of them is missing.
+    /// ACKEPOCH was received, but not yet from a quorum.
     AwaitEpochQuorum,
-    /// It is sent the committed history at the pace of its connection, and no live traffic.
+    /// Sending the committed history at the pace of the connection, without live traffic.
     CatchingUp,
-    /// History and NEWLEADER went out to a server that no configuration names. It is sent nothing more before it acknowledges that.
+    /// History and NEWLEADER were sent to a non-member. Nothing more is sent until it acknowledges NEWLEADER.
     Paused,
-    /// It has acknowledged NEWLEADER after the pause, and is sent what was committed meanwhile, as in `CatchingUp`.
+    /// The paused learner has acknowledged NEWLEADER. Sending the records committed meanwhile, as in `CatchingUp`.
     Resuming,
-    /// History and NEWLEADER went out; it has no vote in commits yet.
+    /// History and NEWLEADER were sent. The learner does not count towards commits yet.
     AwaitNewLeaderAck,
-    /// It has acknowledged NEWLEADER; a quorum of that is missing.
+    /// NEWLEADER was acknowledged, but not yet by a quorum.
     AwaitStart,
-    /// UPTODATE went out.
+    /// UPTODATE was sent.
     Serving,
 }
 
@@ -42,45 +42,45 @@ pub(super) struct Link {
     pub(super) stage: Stage,
     pub(super) server: ServerId,
     pub(super) observer: bool,
-    /// It has acknowledged UPTODATE: so its history has everything that it has ever acknowledged.
+    /// The learner has acknowledged UPTODATE, so its history has every write that it ever acknowledged.
     pub(super) is_proven: bool,
-    /// What it says of the key for sessions' passwords.
+    /// The learner's reported use of the session password key.
     pub(super) key: KeyUse,
     /// Its first packet, while it has to wait ([`Leader::keeps_waiting`](super::Leader::keeps_waiting)).
     pub(super) held: Option<QuorumPacket>,
-    /// The highest epoch that it has promised to a leader, as it said first.
+    /// The accepted epoch from the learner's first packet.
     pub(super) accepted: Epoch,
-    /// Of ACKEPOCH: where its history ends.
+    /// The learner's last zxid, from ACKEPOCH.
     pub(super) peer_last: Zxid,
-    /// While it catches up: the last committed record that went out.
+    /// During catch-up: the last committed record queued for sending.
     pub(super) sent: Zxid,
-    /// While it catches up: the last committed record that has certainly left. What comes after it may still be read from the log.
+    /// During catch-up: the last committed record known to be sent. Later ones may still have to be read from the log.
     pub(super) taken: Zxid,
-    /// While it catches up: everything has left, and what comes next waits for the learner to install its state, or for this server's
-    /// own log.
+    /// During catch-up: the send queue is empty, and the next piece waits for the learner's snapshot installation or
+    /// for this server's log.
     pub(super) is_waiting: bool,
-    /// The learner says that it still receives or installs a state.
+    /// The learner reports that it is still receiving or installing a snapshot.
     pub(super) is_installing: bool,
-    /// When the present stage has lasted too long; in `Serving`, when it was silent too long.
+    /// When the current stage times out. In `Serving`, every packet extends it.
     pub(super) deadline: Instant,
     /// The last tick in which it counts as alive.
     pub(super) alive_until_tick: u64,
-    /// Everything up to here that was proposed on this link is durable there.
+    /// All proposals on this link up to this zxid are durable on the learner.
     pub(super) acked: Zxid,
     pub(super) lag: Lag,
-    /// The pings that it has not answered, in order: their rounds, and all bytes proposed until then.
+    /// Unanswered pings in order, each with its round and the total bytes proposed before it.
     pub(super) pings: VecDeque<(u64, u64)>,
     /// Sessions that have moved to another server, for the next ping: the learner closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// Of all bytes ever proposed, those that certainly are not queued on this link any more.
+    /// How many of the total proposed bytes are known to be no longer queued on this link.
     pub(super) taken_bytes: u64,
     /// The last round that it answered.
     pub(super) confirmed_round: u64,
     /// When its last packet came, in `Serving`.
     pub(super) heard: Instant,
-    /// Until it has answered this round, what it sends may be old.
+    /// The learner's packets may be stale until it has answered this round.
     pub(super) trusted_from: u64,
-    /// How often it has asked whether it is up to date, and has no answer.
+    /// Number of unanswered requests to confirm the learner's lease.
     pub(super) questions: u32,
     pub(super) requests: u64,
 }
@@ -115,8 +115,7 @@ impl Link {
         }
     }
 
-    /// The next ping, which belongs to this round; none for a learner that owes too many answers. `proposed_bytes`: all that was
-    /// proposed until now.
+    /// Builds a ping for `round`, unless too many are unanswered. `proposed_bytes` is the total proposed so far.
     pub(super) fn ping(&mut self, round: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
         if self.stage != Stage::Serving || self.pings.len() >= PINGS_MAX {
             return None;
@@ -129,8 +128,8 @@ impl Link {
         Some(packet)
     }
 
-    /// A packet came. After a silence of more than `silence_max` it may have been under way as long: what the link brings counts again when
-    /// it has answered `next_round`.
+    /// Records the arrival of a packet. After a silence longer than `silence_max` the packet may be stale, so packets
+    /// count again only once the learner answers `next_round`.
     pub(super) fn hear(&mut self, now: Instant, silence_max: Duration, next_round: u64) {
         if now.since(self.heard) > silence_max {
             self.trusted_from = next_round;
@@ -138,7 +137,7 @@ impl Link {
         self.heard = now;
     }
 
-    /// Whether what it says shows that a voter follows.
+    /// Whether the learner is a synchronized follower, not an observer.
     pub(super) fn is_following(&self) -> bool {
         self.stage == Stage::Serving && !self.observer
     }
@@ -153,7 +152,7 @@ impl Link {
         self.stage >= Stage::AwaitNewLeaderAck
     }
 
-    /// Whether it is not its turn: then the phase's own deadline bounds the wait.
+    /// Whether the link waits for other servers. The phase's deadline then applies instead of the link's.
     pub(super) fn waits_for_others(&self) -> bool {
         matches!(self.stage, Stage::AwaitEpoch | Stage::AwaitEpochQuorum | Stage::AwaitStart)
     }
@@ -164,7 +163,8 @@ impl Link {
     }
 }
 
-/// Since when it owes an ack: two marks are enough to notice one that is overdue (Apache's `SyncLimitCheck`).
+/// Tracks how long an ACK has been outstanding. Two samples are enough to detect an overdue one (Apache's
+/// `SyncLimitCheck`).
 #[derive(Debug)]
 pub(super) struct Lag {
     oldest: Option<(Zxid, Instant)>,

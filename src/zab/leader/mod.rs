@@ -1,21 +1,27 @@
-//! The leader's side of ZAB (Apache's `Leader`, `LearnerHandler`): finds an epoch, brings learners up to date, broadcasts.
+//! The leader's side of ZAB (Apache's `Leader`, `LearnerHandler`): chooses an epoch, synchronizes learners and
+//! broadcasts proposals.
 //!
-//! Invariants: no packet that promises an epoch leaves before the epoch is saved; a proposal is committed when a quorum of
-//! participants holds it durably *and* all before it are committed; what a learner acknowledged counts only on the link on
-//! which it did (a learner that comes again may have been told to cut its tail); so does its ack of NEWLEADER, as who is gone may
-//! follow another leader by now. Its ack of the epoch counts for good: it is a promise.
+//! Invariants:
+//! - An epoch is saved before any packet announces it.
+//! - A proposal is committed when it is durable on a quorum of participants *and* all earlier proposals are committed.
+//! - An ACK counts only while its link is open, because a learner that reconnects may have truncated its log. The same
+//!   holds for the ACK of NEWLEADER, because a disconnected learner may follow another leader by now.
+//! - ACKEPOCH counts permanently, because it is a promise.
 //!
-//! Beyond Apache: a member that has promised a later epoch, to a leader that came to nothing, cannot join this one. It is kept
-//! waiting, and once this leader has been in office for initLimit it steps down, so that the next epoch is beyond the promise
-//! ([`Leader::promised_beyond`]). To step down and to choose a later epoch is safe at any time. A member that shows ever later
-//! promises costs an election each initLimit at most; a server that the configuration does not name costs none.
+//! There are three differences from Apache.
 //!
-//! Unlike Apache's, a leader can win its epoch although a member that it needs has a longer history, if every quorum has a server with no
-//! more than the leader. Then no quorum has acknowledged the additional records, and they are truncated. An example is a member that a
-//! proposed configuration adds: it cannot lead itself, because voters do not know it yet (seed 1250 of the simulator).
+//! A member that promised a later epoch to a failed leader cannot join this one, and is kept waiting. After leading for
+//! initLimit, this leader steps down so that the next epoch exceeds the promise ([`Leader::promised_beyond`]). Stepping
+//! down and choosing a later epoch are always safe. A member that reports ever later promises causes at most one
+//! election per initLimit. A non-member causes none.
 //!
-//! Beyond Apache: a SYNC is answered only after a quorum has answered a ping that was sent behind it. So a leader that has been
-//! replaced without knowing it answers none, and a read behind a sync is linearisable.
+//! A leader can establish its epoch even if a member that it needs has a longer history. This requires that every
+//! quorum contains a server that is not ahead of the leader. Then no quorum has acknowledged the extra records, and
+//! they are truncated. An example is a member added by a proposed configuration: it cannot lead, because the voters do
+//! not know it yet (seed 1250 of the simulator).
+//!
+//! A SYNC is answered only after a quorum has answered a ping sent after it. So a leader that was replaced without
+//! noticing answers no SYNC, and a read after a sync is linearizable.
 
 mod broadcast;
 mod catch_up;
@@ -50,25 +56,25 @@ use crate::wire::quorum::{
     revalidated_to_bytes,
 };
 
-/// Most links at a time. An ensemble has at most 255 members, and a learner that comes back may do so before its old connection is seen to
-/// have ended. If there are more, the least trusted one is closed.
+/// Maximum number of links. An ensemble has at most 255 members, and each may reconnect before its old connection is
+/// seen to close. At the limit, the least trusted link is closed.
 pub const LINKS_MAX: usize = 512;
 
-/// Most proposals that wait for a quorum. The caller asks [`Leader::has_room`] before it makes more; beyond twice this the
-/// leader steps down, as its learners do not follow.
+/// Maximum number of uncommitted proposals. The caller should check [`Leader::has_room`] before proposing. At twice
+/// this number the leader steps down, because its learners do not keep up.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 
-/// Most bytes of proposals that wait for a quorum, in the same sense.
+/// Maximum bytes of uncommitted proposals, enforced like `OUTSTANDING_MAX`.
 pub const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
 
-/// Most bytes of proposals that may be queued on one link (as its answers to pings tell, looked at in [`Leader::tick`]); a learner
-/// that is farther behind is closed, and comes again with a DIFF or a snapshot.
+/// Maximum bytes of proposals queued on one link, estimated from ping responses and checked in [`Leader::tick`]. A
+/// learner that lags more is disconnected, and rejoins with a DIFF or a snapshot.
 pub const LINK_BYTES_MAX: u64 = 1 << 30;
 
-/// Most unanswered questions of one learner. It asks once each time that it was suspended.
+/// Maximum unanswered lease confirmations per learner. A learner requests one after each suspension.
 const QUESTIONS_MAX: u32 = 1024;
 
-/// What the leader wants done, in order.
+/// An action for the leader's caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaderAction {
     /// Save the epochs that are given, durably; answer with [`Leader::epochs_saved`].
@@ -78,41 +84,42 @@ pub enum LeaderAction {
         /// currentEpoch, if it changes.
         current: Option<Epoch>,
     },
-    /// Behind everything sent on this link before.
+    /// Send a packet, in order with everything else on this link.
     Send {
         /// The learner's connection.
         link: LinkId,
-        /// What.
+        /// The packet to send.
         packet: QuorumPacket,
     },
-    /// Behind everything sent before, and before everything sent later: the committed tree and its sessions, exactly as they
-    /// stand at `zxid` (which is [`History::last_processed`] now), as Apache's snapshot body and the signature.
+    /// Send the committed tree and sessions exactly as of `zxid` (the current [`History::last_processed`]), in order
+    /// with everything else on this link. The format is Apache's snapshot body followed by the signature.
     SendSnapshot {
         /// The learner's connection.
         link: LinkId,
-        /// At which zxid.
+        /// The snapshot's zxid.
         zxid: Zxid,
     },
-    /// Behind everything sent before: the committed records after `after` up to `through`, from the log on disk, each as PROPOSAL and
-    /// COMMIT. They are durable there. If they cannot be read, close the link and call [`Leader::link_closed`].
+    /// Send the committed records after `after` up to `through` from the log, each as PROPOSAL and COMMIT, in order
+    /// with everything else on this link. They are durable. If they cannot be read, close the link and call
+    /// [`Leader::link_closed`].
     SendLog {
         /// The learner's connection.
         link: LinkId,
-        /// What the learner has.
+        /// The last record that the learner has.
         after: Zxid,
         /// The last record to send.
         through: Zxid,
     },
-    /// Call [`Leader::sent`] when everything sent on this link before has left.
+    /// Call [`Leader::sent`] when everything queued on this link so far has been sent.
     TellWhenSent {
-        /// Which.
+        /// The learner's connection.
         link: LinkId,
     },
-    /// Close this link; it is already forgotten here, and no `link_closed` is needed for it.
+    /// Close this link. The leader has already removed it, so `link_closed` is not needed.
     Close {
-        /// Which.
+        /// The learner's connection.
         link: LinkId,
-        /// For the log.
+        /// The reason, for the log message.
         why: String,
     },
     /// A quorum follows: serving begins, the next zxid is `(epoch, 1)`.
@@ -122,121 +129,122 @@ pub enum LeaderAction {
     },
     /// Everything proposed up to here is committed: apply it in order, push it into the [`History`], publish it.
     Commit {
-        /// The last of it.
+        /// The last committed zxid.
         through: Zxid,
     },
-    /// This configuration holds from now on: that of the last record of the `Commit` before, or at the beginning of the term,
-    /// before `Established`, one that was proposed before it. If `designated` is another server nothing is committed any more;
-    /// the term ends when all learners have gone to that one, and after syncLimit whoever has not.
+    /// This configuration is now active. It comes from the last record of the preceding `Commit` or, before
+    /// `Established`, from an earlier term. If `designated` is another server, nothing more is committed. The term then
+    /// ends when all learners have left, or after syncLimit.
     Activate {
-        /// What holds.
+        /// The new configuration.
         membership: Arc<Membership>,
-        /// Who leads from now on.
+        /// The leader from now on.
         designated: ServerId,
     },
     /// A quorum of the activated configuration has saved it as committed, so the client that asked for it can be answered. From now on
     /// these servers can start without those of the previous configuration.
     Saved,
-    /// A client of a learner asks for this. Several of one link are in the order in which they came. A `sync` goes to
+    /// A learner forwarded a client request. Requests of one link keep their order. Pass a `sync` to
     /// [`Leader::sync_request`] when its turn comes.
     Request {
-        /// Through which learner.
+        /// The learner's connection.
         link: LinkId,
-        /// What.
+        /// The client's request.
         request: ForwardedRequest,
-        /// Who the client is.
+        /// The client's identities.
         identities: Vec<Id<'static>>,
     },
-    /// A client came back to a learner: answer with [`Leader::revalidated`], and if it is valid let the learner own it.
+    /// A client reconnected to a learner. Answer with [`Leader::revalidated`]. If the session is valid, make the
+    /// learner its owner.
     Revalidate {
-        /// Through which learner.
+        /// The learner's connection.
         link: LinkId,
-        /// Which session.
+        /// The client's session.
         session: SessionId,
-        /// What the client asked for.
+        /// The requested timeout.
         timeout_ms: i32,
-        /// The client's password, if the learner cannot tell whether it is right. If it is wrong, nothing may happen to the session.
+        /// The client's password, if the learner cannot check it. A wrong password must not affect the session.
         password: Option<Password>,
     },
-    /// The clients of these sessions were heard at a learner.
+    /// A learner reports client activity in these sessions.
     Touch {
-        /// Which learner.
+        /// The learner's connection.
         link: LinkId,
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
     },
     /// The oldest [`Leader::sync_request`] of this server's own clients is done.
     SyncDone,
-    /// The term of office is over: close all links, go looking. Nothing follows.
+    /// The term is over: close all links and start an election. This is the last action.
     StepDown {
-        /// For the log.
+        /// The reason, for the log message.
         why: String,
     },
 }
 
-/// How far the term of office is.
+/// The phase of a leader's term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LeaderPhase {
-    /// Waits for a quorum that says which epochs it has accepted.
+    /// Waits for a quorum to report their accepted epochs.
     CollectingEpochs,
     /// acceptedEpoch is being saved.
     SavingAccepted,
     /// Waits for a quorum that accepts the epoch.
     CollectingAcks,
-    /// currentEpoch is being saved, learners are being synchronised.
+    /// currentEpoch is being saved, and learners are synchronizing.
     SavingCurrent,
     /// Waits for a quorum that holds the leader's history.
     Synchronising,
     /// Proposals are possible.
     Established,
-    /// Over.
+    /// The leader has stepped down.
     Dead,
 }
 
-/// One learner, for the operator.
+/// The status of one learner, for monitoring.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LearnerStatus {
     /// Its link.
     pub link: LinkId,
-    /// Its number.
+    /// Its server id.
     pub server: ServerId,
-    /// Whether it said that it only observes.
+    /// Whether it connected as an observer.
     pub observer: bool,
     /// Whether it serves clients.
     pub synced: bool,
     /// The last proposal that it acknowledged.
     pub acked: Zxid,
-    /// How many requests it has sent on.
+    /// The number of requests that it has forwarded.
     pub requests: u64,
 }
 
-/// Where a history ends, and in whose epoch (`StateSummary`).
+/// A server's current epoch and last zxid (`StateSummary`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Summary {
     current: Epoch,
     last: Zxid,
 }
 
-/// The leader. See the module page for how it is driven.
+/// The leader's state machine. The `zab` module documentation explains how to drive it.
 #[derive(Debug)]
 pub struct Leader {
     options: Options,
     phase: LeaderPhase,
-    /// When the present phase has lasted too long.
+    /// When the current phase times out.
     phase_deadline: Instant,
     started: Instant,
-    /// The epoch that is going to be, or is.
+    /// This term's epoch. It can still grow during `CollectingEpochs`.
     epoch: Epoch,
-    /// What it would be by this server's own promises.
+    /// The epoch that this server would choose from its own state alone.
     own_epoch: Epoch,
     summary: Summary,
     links: BTreeMap<LinkId, Link>,
     connecting: BTreeSet<ServerId>,
-    /// Who has said in this term that it knows ends of sessions that take several transactions.
+    /// Servers that reported in this term that they support closing a session in several transactions.
     ending_in_steps: BTreeSet<ServerId>,
-    /// Who has promised the epoch, with a history that the leader has, too.
+    /// Servers that have accepted the epoch and are not ahead of the leader.
     electing: BTreeSet<ServerId>,
-    /// Who has promised the epoch, and has more than the leader.
+    /// Servers that have accepted the epoch and are ahead of the leader.
     ahead: BTreeSet<ServerId>,
     new_leader_acks: BTreeSet<ServerId>,
     /// Proposed and not committed, in order.
@@ -250,9 +258,9 @@ pub struct Leader {
     /// Something was acknowledged since commits were last counted.
     acks_changed: bool,
     syncs: VecDeque<PendingSync>,
-    /// The reconfiguration that is proposed and not committed: its zxid, and `options.last_seen` is what it makes.
+    /// The zxid of the uncommitted reconfiguration. Its configuration is `options.last_seen`.
     reconfiguration: Option<Zxid>,
-    /// Another server is to lead; the tick after which this one goes, whoever is still here.
+    /// Set when another leader is designated: the tick after which this one steps down even if learners remain.
     retires_at_tick: Option<u64>,
     /// A reconfiguration of this term that not enough servers are known to have saved.
     unsaved: Option<Unsaved>,
@@ -261,10 +269,10 @@ pub struct Leader {
     ping_round: u64,
     confirmed_round: u64,
     rounds: Rounds,
-    /// When a caller last said what time it is.
+    /// The latest time passed in by the caller.
     now: Instant,
     tick: u64,
-    /// These two follow from the options; every packet asks for them.
+    /// These two are cached from the options, because every packet needs them.
     half_tick: Duration,
     sync_timeout: Duration,
     next_half_tick: Option<Instant>,
@@ -277,14 +285,15 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// A server that won the election. `accepted` and `current` are its saved epochs, `last_zxid` the end of its log, which is
-    /// durable and has been applied in full.
+    /// Starts a term after winning an election. `accepted` and `current` are the saved epochs. `last_zxid` is the end
+    /// of the log, which must be durable and fully applied.
     ///
     /// # Panics
     /// If it has no vote in `options.membership`: then it could not have won.
     pub fn new(options: Options, now: Instant, accepted: Epoch, current: Epoch, last_zxid: Zxid) -> Self {
         assert!(options.is_participant(options.my_id), "server {} leads without a vote", options.my_id.0);
-        // See the module page: records of an epoch prove that its beginning is held.
+        // A record of an epoch implies that the log has that epoch's initial history; see the `zab` module
+        // documentation.
         let current = current.max(last_zxid.epoch());
         let own_epoch = Epoch(options.epoch_of_configuration(accepted.max(current)).0 + 1);
         let mut leader = Self {
@@ -351,7 +360,7 @@ impl Leader {
 
     fn forget_link(&mut self, link: LinkId) {
         if let Some(link) = self.links.remove(&link) {
-            // Who is gone may follow another one by now: a leader is established by those who are here.
+            // Only connected learners may establish the leader. This one may follow another leader by now.
             self.new_leader_acks.remove(&link.server);
         }
         self.syncs.retain(|sync| sync.link != Some(link));
@@ -359,8 +368,8 @@ impl Leader {
         self.retire_if_alone();
     }
 
-    /// The learner on this link is still receiving or installing the history, so it has not timed out, nor has the quorum if it needs this
-    /// learner.
+    /// Reports that the learner is still receiving or installing the history. Extends its deadline, and also the
+    /// phase's deadline if the learner is a voter.
     pub fn sync_progress(&mut self, now: Instant, link: LinkId) {
         let deadline = now + self.options.init_timeout();
         let alive = self.tick + u64::from(self.options.init_limit);
@@ -375,7 +384,7 @@ impl Leader {
         }
     }
 
-    /// A packet came. `history` is what the tree holds; every `Commit` given before has been carried out in it.
+    /// Handles a packet. `history` must match the tree and include every earlier `Commit`.
     pub fn packet(&mut self, now: Instant, id: LinkId, packet: QuorumPacket, history: &History) {
         self.now = now;
         let Some(link) = self.links.get(&id) else { return };
@@ -456,7 +465,7 @@ impl Leader {
         }
     }
 
-    /// What the epoch files hold now.
+    /// Reports the epochs that are now durable.
     pub fn epochs_saved(&mut self, now: Instant, accepted: Epoch, current: Epoch) {
         match self.phase {
             LeaderPhase::SavingAccepted if accepted >= self.epoch => self.accepted_is_saved(now),
@@ -469,7 +478,7 @@ impl Leader {
         }
     }
 
-    /// Time has passed: call it at [`Leader::timer`], or more often.
+    /// Checks timeouts and sends pings. Call it at [`Leader::timer`], or more often.
     pub fn tick(&mut self, now: Instant) {
         self.now = now;
         if matches!(self.phase, LeaderPhase::Dead) {
@@ -512,7 +521,7 @@ impl Leader {
         }
     }
 
-    /// Steps down for a member that has promised a later epoch, if it waits still and this leader was in office long enough.
+    /// Steps down if a member that has promised a later epoch is still waiting and this term has lasted initLimit.
     pub(super) fn make_room_for_promises(&mut self, now: Instant) {
         if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
             return;
@@ -526,18 +535,19 @@ impl Leader {
         }
     }
 
-    /// The latest epoch beyond this leader's that a member has promised to another leader: the next one is to be beyond that.
+    /// The highest epoch above this leader's that a member has promised to another leader. The next epoch must exceed
+    /// it.
     pub const fn promised_beyond(&self) -> Option<Epoch> {
         self.promised_beyond
     }
 
-    /// When [`Leader::tick`] is to be called at the latest.
+    /// The deadline for the next call to [`Leader::tick`].
     pub fn timer(&self) -> Option<Instant> {
         if self.phase == LeaderPhase::Dead {
             return None;
         }
         if self.phase == LeaderPhase::Established {
-            // Fine enough to look at everything else.
+            // Half a tick is precise enough for all other deadlines.
             return self.next_half_tick;
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);
@@ -546,7 +556,7 @@ impl Leader {
         links.chain([self.phase_deadline]).chain(impatient).chain(self.admits_waiting_at()).min()
     }
 
-    /// Each half tick learners are pinged; each whole tick a quorum has to be alive.
+    /// Pings the learners every half tick, and checks every tick that a quorum is alive.
     fn half_tick_passed(&mut self) {
         self.half = !self.half;
         if !self.half {
@@ -574,13 +584,13 @@ impl Leader {
         self.ping_all();
     }
 
-    /// What to do next of what packets have asked for; acknowledgements are not counted yet. For between the packets that came
-    /// together: each is to find done what the one before asked for, and a batch of acknowledgements makes one count.
+    /// Returns the next action without counting ACKs. Use it between packets that arrived together: each packet then
+    /// sees the effects of the previous one, and the ACKs are counted only once.
     pub fn poll_between(&mut self) -> Option<LeaderAction> {
         self.actions.pop_front()
     }
 
-    /// What to do next.
+    /// Returns the next action. Counts new ACKs when the queue is empty.
     pub fn poll(&mut self) -> Option<LeaderAction> {
         if self.acks_changed && self.actions.is_empty() {
             self.acks_changed = false;
@@ -589,7 +599,7 @@ impl Leader {
         next_action(&mut self.actions)
     }
 
-    /// Whether those with a vote who follow it, and were heard of lately, could elect another one without it.
+    /// Whether the live followers could elect another leader without this server.
     pub fn is_dispensable(&self) -> bool {
         let others = self
             .links
@@ -602,17 +612,17 @@ impl Leader {
             && self.options.contains_quorum(&others)
     }
 
-    /// How far the term of office is.
+    /// The current phase of the term.
     pub const fn phase(&self) -> LeaderPhase {
         self.phase
     }
 
-    /// The name of the history that it leads with. It does not change once the epoch is being saved.
+    /// The id of the leader's history. It is fixed once the epoch is being saved.
     pub const fn history(&self) -> HistoryId {
         self.options.history
     }
 
-    /// The epoch that is going to be, or is.
+    /// This term's epoch. It can still grow until a quorum has connected.
     pub const fn epoch(&self) -> Epoch {
         self.epoch
     }
@@ -627,7 +637,7 @@ impl Leader {
         self.committed
     }
 
-    /// All learners that have said who they are.
+    /// All learners that have sent their id.
     pub fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
         self.links.iter().filter(|(_, link)| link.stage > Stage::Greeting).map(|(id, link)| LearnerStatus {
             link: *id,

@@ -1,5 +1,5 @@
-//! A change of who decides: proposed, committed, and who leads behind it (`Leader.propose`, `getDesignatedLeader`,
-//! `processReconfig`, `allowedToCommit`).
+//! Reconfiguration on the leader: proposal, activation and choice of the next leader (`Leader.propose`,
+//! `getDesignatedLeader`, `processReconfig`, `allowedToCommit`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,17 +14,18 @@ use crate::quorum::{HostPort, Membership};
 /// another leader.
 #[derive(Debug)]
 pub(super) struct Unsaved {
-    /// The first ping round behind the activation.
+    /// The first ping round after the activation.
     round: u64,
-    /// Those that have left since.
+    /// Servers that have disconnected since the activation.
     left: BTreeSet<ServerId>,
 }
 
 impl Leader {
-    /// The next proposal, `zxid`, is a reconfiguration, and makes `membership`. From now on quorums need both.
+    /// Marks proposal `zxid` as a reconfiguration to `membership`. From now on a quorum of both configurations is
+    /// needed.
     ///
     /// # Panics
-    /// If one is under way, the version is not its zxid, or configurations do not change here.
+    /// If another reconfiguration is pending, the version differs from `zxid`, or reconfiguration is disabled.
     pub fn reconfigure(&mut self, zxid: Zxid, membership: Arc<Membership>) {
         assert!(self.options.reconfig_enabled, "a reconfiguration while reconfigEnabled is false");
         assert!(self.reconfiguration.is_none(), "a reconfiguration while another is under way");
@@ -33,7 +34,7 @@ impl Leader {
         self.options.last_seen = Some(membership);
     }
 
-    /// The configuration that holds.
+    /// The active configuration.
     pub const fn membership(&self) -> &Arc<Membership> {
         &self.options.membership
     }
@@ -48,8 +49,8 @@ impl Leader {
         followers.map(|link| link.server).chain([self.options.my_id])
     }
 
-    /// Whether the configuration of an ensemble that was never reconfigured gets a version: the start of this epoch, so that
-    /// it wins over the first configurations of servers that want to join (ZOOKEEPER-1783).
+    /// Gives a configuration without a version the start of this epoch as its version. It then wins over the initial
+    /// configurations of joining servers (ZOOKEEPER-1783).
     pub(super) fn name_first_configuration(&mut self) {
         if self.options.reconfig_enabled && self.options.newest().version == 0 {
             let mut established = Membership::clone(&self.options.membership);
@@ -58,14 +59,14 @@ impl Leader {
         }
     }
 
-    /// What a learner is to take for valid when it is up to date: until the term begins the newest, which its beginning makes valid;
-    /// then what holds. What is proposed in this term may come to nothing.
+    /// The configuration that a learner activates at UPTODATE. Before the term is established this is the newest one,
+    /// which establishing activates. Afterwards it is the active one, because a proposal of this term may never commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
         if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
     }
 
-    /// The term begins: a quorum of both configurations has taken over the newest with NEWLEADER, so that it holds
-    /// (ZOOKEEPER-1324).
+    /// Activates the newest configuration at the start of the term. A quorum of both configurations has accepted it
+    /// with NEWLEADER (ZOOKEEPER-1324).
     pub(super) fn activate_newest(&mut self) {
         if self.options.reconfig_enabled {
             let designated = self.designated_leader(self.start_of_epoch());
@@ -73,7 +74,7 @@ impl Leader {
         }
     }
 
-    /// The newest configuration holds.
+    /// Makes the newest configuration the active one.
     pub(super) fn activate(&mut self, designated: ServerId) {
         let membership = self.options.newest().clone();
         self.options.membership = membership.clone();
@@ -85,7 +86,7 @@ impl Leader {
         }
     }
 
-    /// Asks all that were just told that a reconfiguration holds whether they have saved it.
+    /// Asks the learners whether they have saved the configuration that was just activated.
     pub(super) fn ask_whether_saved(&mut self) {
         self.unsaved = Some(Unsaved { round: self.ping_round + 1, left: BTreeSet::new() });
         if self.retires_at_tick.is_none() {
@@ -100,7 +101,7 @@ impl Leader {
         self.is_saving = is_saving;
     }
 
-    /// Pings were answered.
+    /// Emits `Saved` once a quorum has answered a ping sent after the activation.
     pub(super) fn may_be_saved(&mut self) {
         let confirmed = self.confirmed_round;
         if self.unsaved.take_if(|unsaved| unsaved.round <= confirmed).is_some() {
@@ -120,15 +121,15 @@ impl Leader {
         }
     }
 
-    /// Who leads by the newest configuration: this server if it votes there and is found at the same address, else the one that
-    /// has acknowledged most, at least through `through`. Nobody else there means this server, which has to go to its new
-    /// address then.
+    /// Chooses the leader for the newest configuration. This server stays leader if it is still a voter at the same
+    /// address. Otherwise the voter with the highest ACK wins, provided it has acknowledged `through`. If there is
+    /// none, this server stays leader and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
         let (present, newest) = (&self.options.membership, self.options.newest());
         let my_id = self.options.my_id;
         let is_same_place = match (quorum_addresses(present, my_id), quorum_addresses(newest, my_id)) {
             (Some(before), Some(after)) => before == after,
-            // It was found here, whatever its configuration before did not say.
+            // Learners reached this server although the previous configuration did not list it.
             (None, Some(_)) => true,
             (_, None) => false,
         };
@@ -144,7 +145,7 @@ impl Leader {
         best.map_or(my_id, |link| link.server)
     }
 
-    /// A leader that is not the one any more goes when all have gone: then they have heard who is.
+    /// Steps down after a handover once all learners have left, which shows that they know the new leader.
     pub(super) fn retire_if_alone(&mut self) {
         let is_alone = || self.links.values().all(|link| link.stage < Stage::Serving);
         if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_alone() {
@@ -162,7 +163,7 @@ impl Leader {
     }
 }
 
-/// Where a member is found by learners, if it is one.
+/// A server's quorum addresses, or `None` if it is not a member.
 fn quorum_addresses(membership: &Membership, server: ServerId) -> Option<Vec<&HostPort>> {
     let member = membership.members.get(&server)?;
     Some(member.addresses.iter().map(|address| &address.quorum).collect())

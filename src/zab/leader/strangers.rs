@@ -1,8 +1,8 @@
-//! Connections of which the leader does not know whether a member made them.
+//! Limits for connections that may not come from a member. A *stranger* is a server that is in no configuration.
 //!
-//! Anybody who reaches the quorum port can open connections, say nothing, or say to be a server that no configuration names. None of this
-//! may keep a member out, or take memory without limit. So when there are too many connections, the oldest gives way: first one that has
-//! not said who it is, then one of a server that no configuration names.
+//! Anybody who reaches the quorum port can open connections and stay silent, or claim to be a stranger. That must
+//! neither lock out a member nor use unbounded memory. So when there are too many connections, the leader closes the
+//! oldest unidentified one, or else the oldest stranger's.
 
 use super::link::{Link, Stage};
 use super::{LINK_BYTES_MAX, Leader, LinkId};
@@ -10,7 +10,7 @@ use crate::ids::ServerId;
 use crate::time::Instant;
 use crate::zab::Strangers;
 
-/// Most servers at a time that no configuration names. More join at once in no ensemble.
+/// Maximum number of connected strangers. No real ensemble adds more servers at once.
 const STRANGERS_MAX: usize = 32;
 
 /// How much a leader depends on a learner.
@@ -20,7 +20,7 @@ pub enum LearnerRank {
     Voter,
     /// It is a member without a vote, or trusted like one (`zoo.quorum.acceptUnknown`).
     Observer,
-    /// No configuration names it.
+    /// It is not in any configuration.
     Stranger,
 }
 
@@ -30,13 +30,13 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Stage::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // It has taken the whole state, and gives up if what is left does not come soon.
+            // The learner already has the snapshot, and times out unless the rest arrives soon.
             Some(link) if link.stage == Stage::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
     }
 
-    /// The server on this link, if no configuration names it. A proposed configuration counts, too.
+    /// The server on this link, if it is in neither the committed nor the proposed configuration.
     pub fn stranger(&self, link: LinkId) -> Option<ServerId> {
         self.links.get(&link).filter(|link| self.is_stranger(link)).map(|link| link.server)
     }
@@ -46,8 +46,8 @@ impl Leader {
         self.links.contains_key(&link)
     }
 
-    /// The link on which this server joins, or follows if something came from there within the last tick. The second value says whether it
-    /// follows.
+    /// The link of `server`, and whether it is following (true) or still joining (false). A following link counts only
+    /// if it was active within the last tick.
     pub fn present(&self, now: Instant, server: ServerId) -> Option<(LinkId, bool)> {
         let tick = 2 * self.half_tick;
         let (id, link) = self.links.iter().find(|(_, link)| link.stage > Stage::Greeting && link.server == server)?;
@@ -59,12 +59,12 @@ impl Leader {
         link.stage > Stage::Greeting && !self.options.is_member(link.server)
     }
 
-    /// Whether no configuration names the server on this link, and the operator does not accept such servers either.
+    /// Whether the server on this link is a stranger and the operator does not trust strangers.
     pub(super) fn is_limited(&self, link: &Link) -> bool {
         self.options.strangers != Strangers::Accepted && self.is_stranger(link)
     }
 
-    /// Closes the least trusted link. False if all are of members.
+    /// Closes the least trusted link. Returns false if all links belong to members.
     pub(super) fn make_room_for_link(&mut self) -> bool {
         let oldest =
             |is_wanted: &dyn Fn(&Link) -> bool| self.links.iter().find(|(_, link)| is_wanted(link)).map(|(id, _)| *id);
@@ -74,7 +74,7 @@ impl Leader {
         true
     }
 
-    /// Another server has said who it is.
+    /// Disconnects the oldest stranger if there are too many. Called after each greeting.
     pub(super) fn limit_strangers(&mut self) {
         if self.options.strangers == Strangers::Accepted {
             return;
@@ -86,7 +86,7 @@ impl Leader {
         }
     }
 
-    /// Most bytes of proposals that may be queued on this link. Servers that no configuration names share what each member has.
+    /// Maximum bytes of proposals queued on this link. Untrusted strangers share the allowance of one member.
     pub(super) fn link_bytes_max(&self, link: &Link) -> u64 {
         if !self.is_limited(link) {
             return LINK_BYTES_MAX;

@@ -1,9 +1,9 @@
-//! What a learner has to be sent so that its history becomes the leader's: a pure decision (Apache's
-//! `LearnerHandler.syncFollower`), and the packets of it.
+//! Chooses between DIFF, TRUNC and SNAP with a pure function (Apache's `LearnerHandler.syncFollower`), and sends the
+//! packets.
 //!
-//! The base of a DIFF is certain: it is the leader's own zxid, or the one before its ring, or in its ring, or the start of an
-//! epoch within it (where no transaction can be missing). Everything else is a snapshot (ZOOKEEPER-4352, 3526), except a tail
-//! that the leader does not have, which is cut off.
+//! A DIFF needs a known base. That is the leader's own zxid, the ring's base, a record in the ring, or the start of an
+//! epoch within the ring (where no transaction can be missing). A tail that the leader does not have is truncated.
+//! Every other case needs a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
 
 use bytes::Bytes;
 
@@ -17,19 +17,19 @@ use crate::zab::History;
 /// How a learner is brought up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncPlan {
-    /// It misses only the records after `from`. `announce` is the zxid of the DIFF packet: the leader's last record.
+    /// The learner lacks only the records after `from`.
     Diff {
-        /// What the packet says.
+        /// The zxid in the DIFF packet: the leader's last record.
         announce: Zxid,
-        /// Where the learner is.
+        /// The learner's last zxid.
         from: Zxid,
     },
-    /// It cuts what it has after `to`, and then misses the records after `to`.
+    /// The learner truncates its log after `to`, then receives the leader's records after `to`.
     Trunc {
-        /// Where the learner will be.
+        /// The learner's last zxid after the truncation.
         to: Zxid,
     },
-    /// It gets everything.
+    /// The learner receives a snapshot.
     Snap,
 }
 
@@ -53,7 +53,7 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else if peer == history.base() || history.contains(peer) || is_epoch_start {
         SyncPlan::Diff { announce: max, from: peer }
     } else {
-        // It has something between two of our records: a tail of its own, to be cut if it is within one epoch.
+        // The learner's zxid lies between two of our records, so its tail diverges. Truncate only within one epoch.
         let next = history.after(peer).next().map(|(zxid, _)| *zxid);
         match next {
             Some(next) if next.epoch() == peer.epoch() => SyncPlan::Trunc { to: history.before(peer) },
@@ -63,19 +63,19 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
 }
 
 impl Leader {
-    /// Begins to send history; [`Leader::catch_up`] goes on.
+    /// Starts sending the history. [`Leader::catch_up`] continues.
     ///
-    /// Order on the wire: DIFF, TRUNC or SNAP with its body; committed records, each with its COMMIT; NEWLEADER (ZOOKEEPER-3104);
-    /// what is proposed but not committed (to followers only); live traffic. The shell keeps the order of `Send`, `SendSnapshot` and
-    /// `SendLog`.
+    /// Order on the wire: DIFF, TRUNC or SNAP with its body; committed records, each with its COMMIT; NEWLEADER
+    /// (ZOOKEEPER-3104); uncommitted proposals (to followers only); live traffic. The caller keeps the order of `Send`,
+    /// `SendSnapshot` and `SendLog`.
     ///
-    /// Beyond Apache, whose leader sends what is proposed before NEWLEADER:
-    /// - Its own learners before 3.9.3 forget at NEWLEADER what was proposed before. If its COMMIT comes before UPTODATE, they end in the
-    ///   middle of the synchronisation with a tree that lacks transactions, and may lead with it later (ZOOKEEPER-4394, 4712). Seen with
-    ///   3.8.0: acknowledged writes were lost.
-    /// - While a reconfiguration of this term waits for its quorums, NEWLEADER brings the configuration that holds, and the
-    ///   reconfiguration comes behind it. A learner takes what NEWLEADER brought for valid at UPTODATE (seed 1319), and what came last
-    ///   for what it has seen last.
+    /// Apache's leader sends uncommitted proposals before NEWLEADER. This one sends them after it, for two reasons:
+    /// - Apache's learners before 3.9.3 drop uncommitted proposals at NEWLEADER. If the COMMIT arrives before UPTODATE,
+    ///   they abort synchronization with an incomplete tree, and may later lead with it (ZOOKEEPER-4394,
+    ///   ZOOKEEPER-4712). With 3.8.0 we saw this lose acknowledged writes.
+    /// - While a reconfiguration of this term is uncommitted, NEWLEADER carries the active configuration, and the
+    ///   reconfiguration must follow it. A learner activates NEWLEADER's configuration at UPTODATE (seed 1319 of the
+    ///   simulator), and keeps the last one received as last seen.
     pub(super) fn synchronise(&mut self, now: Instant, id: LinkId, history: &History) {
         self.assert_is_committed(history);
         let last_processed = history.last_processed();
@@ -104,7 +104,7 @@ impl Leader {
             SyncPlan::Snap => {
                 self.send(id, QuorumPacket::new(PacketType::SNAP, last_processed));
                 self.act(LeaderAction::SendSnapshot { link: id, zxid: last_processed });
-                // Much may be committed until it has left.
+                // Many records may be committed while the snapshot is being sent.
                 self.note_sent(id, last_processed);
                 return self.act(LeaderAction::TellWhenSent { link: id });
             }

@@ -1,4 +1,5 @@
-//! In step with the leader (`Follower.processPacket`, `Observer.processPacket`), and what this server's clients want from it.
+//! The broadcast phase on a learner (`Follower.processPacket`, `Observer.processPacket`), and forwarding of client
+//! requests.
 
 use bytes::Bytes;
 
@@ -14,7 +15,7 @@ use crate::wire::quorum::{
 };
 use crate::zab::follows;
 
-/// Most pings that wait for [`Learner::touches`]; more is a caller that does not answer, and the oldest are forgotten.
+/// Maximum pings that wait for [`Learner::touches`]. If the caller does not answer, the oldest are dropped.
 const PINGS_MAX: usize = 4096;
 
 impl Learner {
@@ -84,7 +85,7 @@ impl Learner {
         }
     }
 
-    /// A gap means that something was lost on the way: come again and get it (ZOOKEEPER-1208, 4925).
+    /// A gap means that records were lost, so the learner reconnects to get them (ZOOKEEPER-1208, ZOOKEEPER-4925).
     fn check_follows(&self, zxid: Zxid) -> Result<(), Refusal> {
         if zxid.epoch() != self.epoch {
             Err(Refusal::protocol(format!("proposal {zxid} is not in the leader's epoch {:#x}", self.epoch.0)))
@@ -112,14 +113,14 @@ impl Learner {
         self.activate_committed(zxid);
     }
 
-    /// COMMIT is for the oldest pending proposal; Apache's follower ends its process if it is for another.
+    /// COMMIT must match the oldest pending proposal. Apache's follower exits if it does not.
     fn commit(&mut self, zxid: Zxid) -> Result<(), Refusal> {
         match self.pending.front() {
             Some(next) if *next == zxid => {
                 self.commit_pending(zxid);
                 Ok(())
             }
-            // Told twice: it is long applied.
+            // Duplicate COMMIT: the record is already applied.
             next if next.is_none_or(|next| zxid < *next) && zxid <= self.appended => Ok(()),
             next => {
                 let why = format!("COMMIT of {zxid}, while the next proposal is {next:?}");
@@ -136,7 +137,7 @@ impl Learner {
         Ok(())
     }
 
-    /// One ACK for each proposal that is durable: Apache's leader counts each for itself.
+    /// Sends one ACK per durable proposal, because Apache's leader counts ACKs per proposal.
     pub(super) fn acknowledge(&mut self) {
         while self.unacknowledged.front().is_some_and(|zxid| *zxid <= self.durable) {
             let zxid = self.unacknowledged.pop_front().expect("it has a first one");
@@ -144,10 +145,11 @@ impl Learner {
         }
     }
 
-    /// A client's request that the leader has to decide. For a sync, [`LearnerAction::SyncDone`] answers in order.
+    /// Forwards a client request to the leader. Syncs are answered in order with [`LearnerAction::SyncDone`]. Does
+    /// nothing once the learner has abandoned the leader.
     ///
     /// # Panics
-    /// Before the synchronisation is complete: then no client is served. After the end nothing happens.
+    /// If synchronization is not complete. No clients are served before that.
     pub fn request(&mut self, session: SessionId, cxid: i32, op: OpCode, body: Bytes, identities: Vec<Id<'static>>) {
         if !self.may_speak() {
             return;
@@ -160,8 +162,8 @@ impl Learner {
         self.send(QuorumPacket { kind: PacketType::REQUEST, zxid: Zxid(-1), data: Some(data), authinfo });
     }
 
-    /// A client came back with this session; [`LearnerAction::Revalidated`] tells whether it lives. `password` is the client's, if the leader
-    /// has to check it.
+    /// Asks the leader whether a reconnecting client's session is valid. The answer is [`LearnerAction::Revalidated`].
+    /// Pass `password` if the leader has to check it.
     ///
     /// # Panics
     /// As [`Learner::request`].
@@ -175,7 +177,7 @@ impl Learner {
         }
     }
 
-    /// The answer to [`LearnerAction::TouchesWanted`]: sessions whose clients were heard, with their timeouts in milliseconds.
+    /// Answers [`LearnerAction::TouchesWanted`] with the touched sessions and their timeouts in milliseconds.
     pub fn touches(&mut self, sessions: &[(SessionId, i32)]) {
         if let Some(mut reply) = self.pings.pop_front().filter(|_| self.phase == LearnerPhase::Following) {
             reply.data = Some(touches_to_bytes(sessions));

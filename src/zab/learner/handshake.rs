@@ -1,4 +1,4 @@
-//! Until the leader knows where this server's history ends (`Learner.registerWithLeader`).
+//! The learner's handshake, from FOLLOWERINFO to ACKEPOCH (`Learner.registerWithLeader`).
 
 use bytes::Bytes;
 
@@ -9,12 +9,12 @@ use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType,
 use crate::wire::session_key::KeyUse;
 use crate::zab::EPOCH_MAX;
 
-/// Where no history ends, so that every leader sends its whole state. Zero would not do: a leader at whose epochs' starts nothing
-/// was ever written is there itself, and would send a DIFF.
+/// An impossible last zxid, which makes every leader send a snapshot. Zero would not work: a leader without any
+/// transactions is at zero itself, and would send a DIFF.
 const HIDDEN: Zxid = Zxid(-1);
 
 impl Learner {
-    /// The connection to the leader stands (and is authenticated).
+    /// Reports that the connection to the leader is established (and authenticated).
     pub fn connected(&mut self, now: Instant) {
         if self.phase != LearnerPhase::Dialling {
             return;
@@ -27,8 +27,8 @@ impl Learner {
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info));
     }
 
-    /// LEADERINFO: the new epoch, which is saved before it is acknowledged. One that was accepted before is not acknowledged
-    /// again, as it may have been another leader's; one before it is refused.
+    /// Handles LEADERINFO. A new epoch is saved before it is acknowledged. An already accepted epoch is not promised
+    /// again, because it may have been another leader's. An older epoch is rejected.
     pub(super) fn leader_info(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
         if packet.kind != PacketType::LEADERINFO {
             let why = match packet.kind {
@@ -82,15 +82,16 @@ impl Learner {
         )))
     }
 
-    /// Without data it is of no history yet.
+    /// A server without data reports no history id.
     fn told_history(&self) -> HistoryId {
         if self.last_logged > Zxid::ZERO { self.options.history } else { HistoryId::UNKNOWN }
     }
 
-    /// Whether the data of this server may be of another history than the leader's, so that no zxid says what it lacks.
+    /// Whether this server's data may belong to a different history than the leader's, so that zxids cannot be
+    /// compared.
     ///
-    /// Records of epoch 0 are of a server that stood alone: two such servers have different records with the same zxids. Otherwise both
-    /// histories have names, unless one of the two is Apache's or of an earlier release.
+    /// Records of epoch 0 come from a standalone server, and two such servers have different records with the same
+    /// zxids. Otherwise the history ids decide. Histories from Apache or from earlier releases have no id.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);

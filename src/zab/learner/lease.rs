@@ -22,7 +22,7 @@ use crate::wire::quorum::{PacketType, QuorumPacket, revalidate_to_bytes};
 pub(super) struct Currency {
     /// It was current at this instant.
     at: Instant,
-    /// This process woke up at this instant, and what comes from the leader may be old.
+    /// When this process resumed after a suspension. While this is set, packets from the leader may be stale.
     woke_up: Option<Instant>,
     /// Questions that the leader has not answered.
     unanswered: u32,
@@ -52,7 +52,7 @@ impl Currency {
 }
 
 impl Learner {
-    /// Until when this learner may answer reads; the past if it has to hear from its leader first.
+    /// Until when this learner may answer reads. The time is in the past if it must hear from the leader first.
     pub fn serves_until(&self) -> Instant {
         self.currency.at + self.options.lease()
     }
@@ -63,14 +63,14 @@ impl Learner {
         self.ask_if_woken();
     }
 
-    /// Asks the leader if this process has stood still and the leader can be asked.
+    /// Asks the leader to confirm the lease if this process was suspended and synchronization is complete.
     pub(super) fn ask_if_woken(&mut self) {
         if self.currency.woke_up.is_some() && self.phase == LearnerPhase::Following {
             self.ask_leader();
         }
     }
 
-    /// When to ask a leader that stays silent. Pings of one with our `tickTime` come earlier.
+    /// When to ask a silent leader. A leader with the same `tickTime` pings before then.
     pub(super) fn asks_at(&self) -> Option<Instant> {
         let silence = Duration::from_millis(self.options.tick_ms * 3 / 4);
         (self.phase == LearnerPhase::Following && self.currency.unanswered == 0).then(|| self.currency.at + silence)

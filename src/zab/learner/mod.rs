@@ -1,10 +1,12 @@
-//! A learner's side of ZAB (Apache's `Learner`, `Follower`, `Observer`): registers with the leader, takes over its history,
-//! then follows.
+//! A learner's side of ZAB (Apache's `Learner`, `Follower`, `Observer`): registers with the leader, synchronizes, then
+//! follows.
 //!
-//! Invariants: the log only grows by records that follow each other without a gap (ZOOKEEPER-4925); what is not committed when
-//! NEWLEADER comes stays in memory until it is, or until UPTODATE (ZOOKEEPER-4394); NEWLEADER is acknowledged after the history before it is
-//! durable and currentEpoch is saved behind that, and no proposal is acknowledged before NEWLEADER is; while the disk works on
-//! a step, packets wait.
+//! Invariants:
+//! - Records are appended to the log without gaps (ZOOKEEPER-4925).
+//! - Proposals that are uncommitted at NEWLEADER stay in memory until their commit or UPTODATE (ZOOKEEPER-4394).
+//! - The history becomes durable first, then currentEpoch is saved, then NEWLEADER is acknowledged.
+//! - No proposal is acknowledged before NEWLEADER is.
+//! - Packets are queued while a synchronization step waits for the disk.
 //!
 //! Installing a large snapshot may take minutes. Meanwhile the learner sends PING twice a tick if the leader accepts it
 //! ([`crate::wire::quorum::LeaderInfo::takes_signs`]), and the leader sends nothing until the snapshot is installed. An Apache leader does
@@ -31,15 +33,15 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 
-/// Most bytes of packets and of uncommitted records that wait for the disk or for UPTODATE; beyond it the learner gives up and
-/// comes again. [`Learner::is_full`] tells the shell to read slowly long before.
+/// Maximum bytes of packets and uncommitted records that wait for the disk or for UPTODATE. Above it the learner
+/// reconnects. [`Learner::is_full`] applies back-pressure long before that.
 pub const WAITING_BYTES_MAX: usize = 256 << 20;
 
 /// If more bytes of packets than this wait for an installation, the learner reads slowly. The leader reads them from its log, so they need
 /// not be in memory here.
 const INSTALLING_BYTES_MAX: usize = 8 << 20;
 
-/// What the learner wants done, in order.
+/// An action for the learner's caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LearnerAction {
     /// Save the epochs that are given, durably; answer with [`Learner::epochs_saved`].
@@ -49,90 +51,92 @@ pub enum LearnerAction {
         /// currentEpoch, if it changes.
         current: Option<Epoch>,
     },
-    /// To the leader.
+    /// Send a packet to the leader.
     Send(QuorumPacket),
-    /// To the log; report with [`Learner::durable`]. Keep it until `Commit` covers it.
+    /// Append the record to the log, and report with [`Learner::durable`]. Keep the record until a `Commit` covers it.
     Append(Zxid, Bytes),
-    /// Everything up to this zxid is the leader's history: apply what of it is not applied, in order. While following that is
-    /// one record; at the beginning of a synchronisation it is what the log held beyond the tree.
+    /// Apply all unapplied records up to this zxid, in order. While following, that is one record. At the start of
+    /// synchronization, it is the part of the log that the tree lacks.
     Commit(Zxid),
-    /// Cut the log behind `to`, durably, and drop what was kept for `Commit`; if the tree holds more than `to`, build it anew
-    /// from the disk. Answer with [`Learner::truncated`].
+    /// Durably truncate the log after `to`, and drop the records kept for `Commit`. If the tree is ahead of `to`,
+    /// rebuild it from disk. Answer with [`Learner::truncated`].
     Truncate {
         /// The last zxid that stays.
         to: Zxid,
     },
-    /// The link's bytes behind this packet are a snapshot, as of `zxid`: read it into a state of its own. At its end call
-    /// [`Learner::snapshot_received`], then go on with packets; if it breaks off, discard it (ZOOKEEPER-3642).
+    /// The next bytes on the link are a snapshot as of `zxid`. Read it into a separate state, call
+    /// [`Learner::snapshot_received`], then continue with packets. Discard an incomplete snapshot (ZOOKEEPER-3642).
     ///
-    /// The snapshot of an Apache leader is fuzzy: all up to `zxid` is in it, and perhaps something of later records. These
-    /// come as records too, and have to be applied as in a replay of a log, where a record may be applied already.
+    /// An Apache leader's snapshot is fuzzy: it has everything up to `zxid`, and perhaps effects of later records.
+    /// Those records are sent too. Apply them as in log replay, where a record may already be applied.
     ReceiveSnapshot {
-        /// What SNAP said.
+        /// The zxid in the SNAP packet.
         zxid: Zxid,
     },
-    /// Make the received snapshot the state of this server, durably and in one step, the old log being void; answer with
+    /// Replace this server's state and log with the received snapshot, durably and atomically. Answer with
     /// [`Learner::snapshot_installed`].
     InstallSnapshot {
-        /// What SNAP said.
+        /// The zxid in the SNAP packet.
         zxid: Zxid,
     },
-    /// This configuration (`Membership::to_text`) was proposed: last seen from now on, quorums need it, too. It comes before the
-    /// `Append` of the record that proposes it, and has to be durable no later than that. If it came with NEWLEADER
-    /// (`is_awaited`), answer with [`Learner::configuration_saved`] when it is.
+    /// This configuration (`Membership::to_text`) was proposed. It becomes the last seen one, and its quorum is needed
+    /// too. This action precedes the `Append` of the proposing record, and the configuration must be durable no later
+    /// than that record. If it came with NEWLEADER (`is_awaited`), answer with [`Learner::configuration_saved`] once it
+    /// is durable.
     ConfigurationSeen {
         /// The configuration.
         text: Bytes,
         /// Whether the learner waits for it.
         is_awaited: bool,
     },
-    /// This configuration holds from now on; behind the `Commit` of the record that made it, or before `Serving`.
+    /// This configuration is now active. Comes after the `Commit` of its record, or before `Serving`.
     ConfigurationActivated {
         /// The configuration.
         text: Bytes,
-        /// Who leads from now on, if the leader said so.
+        /// The next leader, if the current one designated it.
         designated: Option<ServerId>,
     },
-    /// The synchronisation is complete: serve clients.
+    /// Synchronization is complete: serve clients.
     Serving {
-        /// In this epoch.
+        /// The leader's epoch.
         epoch: Epoch,
     },
-    /// The oldest sync of this server's clients is done, everything committed before it has been told.
+    /// The oldest sync of this server's clients is done. All earlier commits have been emitted.
     SyncDone,
     /// The leader's answer about a session.
     Revalidated {
-        /// Which.
+        /// The session id.
         session: SessionId,
-        /// Whether it lives.
+        /// Whether the session is alive.
         valid: bool,
     },
-    /// This session lives on a connection of another server now: close the one that it has here.
+    /// This session has moved to another server. Close its local connection.
     MovedAway {
-        /// Which.
+        /// The session id.
         session: SessionId,
     },
-    /// Instead of [`LearnerAction::Revalidated`]: the session is not for this server's clients, and lives on. Close the connection of its client.
+    /// Replaces [`LearnerAction::Revalidated`] if the session stays alive but this server may not own it. Close the
+    /// client's connection.
     Withheld {
-        /// Which.
+        /// The session id.
         session: SessionId,
     },
     /// Give the sessions that were touched since the last time to [`Learner::touches`], at once.
     TouchesWanted,
-    /// The link is of no more use: close it, go looking. Nothing follows.
+    /// Close the link and start an election. This is the last action.
     Abandon {
-        /// For the log.
+        /// The reason, for the log message.
         why: String,
-        /// The leader could not give records that fit: let the next attempt, and only that, have
-        /// [`Options::want_snapshot`].
+        /// The leader's records do not match the local history. Set [`Options::want_snapshot`] for the next attempt
+        /// only.
         want_snapshot: bool,
     },
 }
 
-/// How far the learner is.
+/// The phase of a learner's connection to its leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LearnerPhase {
-    /// The shell is dialling.
+    /// The caller is connecting to the leader.
     Dialling,
     /// Waits for LEADERINFO.
     AwaitLeaderInfo,
@@ -140,13 +144,13 @@ pub enum LearnerPhase {
     SavingAccepted,
     /// Waits for DIFF, TRUNC or SNAP.
     AwaitPlan,
-    /// The log is being cut.
+    /// The log is being truncated.
     Truncating,
     /// A snapshot is being read.
     ReceivingSnapshot,
-    /// A snapshot is being made this server's state.
+    /// A snapshot is being installed.
     Installing,
-    /// Takes over records, until NEWLEADER.
+    /// Receives records until NEWLEADER.
     Synchronising,
     /// The history is being made durable.
     SavingHistory,
@@ -154,20 +158,20 @@ pub enum LearnerPhase {
     SavingCurrent,
     /// NEWLEADER is acknowledged.
     AwaitUpToDate,
-    /// In step with the leader.
+    /// Synchronized with the leader.
     Following,
-    /// Over.
+    /// The learner has abandoned the leader.
     Dead,
 }
 
 impl LearnerPhase {
-    /// The disk is at work: packets wait.
+    /// Whether packets are queued until a disk operation completes.
     const fn is_blocked(self) -> bool {
         matches!(self, Self::Truncating | Self::Installing | Self::SavingHistory | Self::SavingCurrent)
     }
 }
 
-/// The learner. See the module page of `zab` for how it is driven.
+/// The learner's state machine. The `zab` module documentation explains how to drive it.
 #[derive(Debug)]
 pub struct Learner {
     options: Options,
@@ -177,16 +181,16 @@ pub struct Learner {
     accepted: Epoch,
     current: Epoch,
     last_logged: Zxid,
-    /// The leader's, once it is known.
+    /// The leader's epoch, once known.
     epoch: Epoch,
     leaders_history: HistoryId,
     leaders_key: KeyUse,
-    /// When the leader was last heard, or the disk last finished.
+    /// When the last packet arrived or the last disk operation completed.
     heard: Instant,
-    /// Whether the leader accepts signs of life while the disk is at work, and when it last got one.
+    /// Whether the leader accepts keep-alive pings during disk operations, and when the last one was sent.
     gives_signs: bool,
     sign_given: Instant,
-    /// Where the synchronisation began: what the leader sends up to here is here already.
+    /// The zxid at which synchronization began. This server already has all records up to it.
     base: Zxid,
     /// The last record given to the log.
     appended: Zxid,
@@ -198,13 +202,13 @@ pub struct Learner {
     pending: VecDeque<Zxid>,
     /// In the log, to be acknowledged once they are durable.
     unacknowledged: VecDeque<Zxid>,
-    /// Reconfigurations in the log, or on their way there, that are not committed: their configurations.
+    /// The configurations of appended but uncommitted reconfigurations.
     proposed_configurations: VecDeque<(Zxid, Bytes)>,
-    /// Of those that are committed before they are in the log: who leads.
+    /// The designated leader of each committed reconfiguration that is not activated yet.
     activations: VecDeque<(Zxid, ServerId)>,
-    /// What NEWLEADER brought, unless it is only proposed: it holds with UPTODATE.
+    /// NEWLEADER's configuration, which UPTODATE activates. `None` if it is uncommitted.
     leaders_configuration: Option<Bytes>,
-    /// It is being saved.
+    /// NEWLEADER's configuration is being saved.
     awaits_configuration: bool,
     /// The ACK of UPTODATE waits for [`Learner::history_is_proven`].
     owes_proof: bool,
@@ -220,8 +224,8 @@ pub struct Learner {
 }
 
 impl Learner {
-    /// A server that was told by the election to follow `leader`. `accepted` and `current` are its saved epochs, `last_logged`
-    /// the durable end of its log.
+    /// Creates a learner for the elected `leader`. `accepted` and `current` are the saved epochs, and `last_logged` is
+    /// the durable end of the log.
     pub fn new(
         options: Options,
         now: Instant,
@@ -231,7 +235,8 @@ impl Learner {
         current: Epoch,
         last_logged: Zxid,
     ) -> Self {
-        // See the module page: records of an epoch prove that its beginning is held.
+        // A record of an epoch implies that the log has that epoch's initial history; see the `zab` module
+        // documentation.
         let current = current.max(last_logged.epoch());
         Self {
             options,
@@ -268,7 +273,7 @@ impl Learner {
         }
     }
 
-    /// A packet came.
+    /// Handles a packet from the leader.
     ///
     /// # Panics
     /// While a snapshot is being received: its bytes are not packets.
@@ -280,7 +285,7 @@ impl Learner {
             return;
         }
         if self.phase.is_blocked() {
-            // What follows SNAP on the link is no packet, so it cannot wait.
+            // SNAP cannot be queued, because the bytes after it are not packets.
             if packet.kind == PacketType::SNAP {
                 return self.abandon("unexpected packet SNAP");
             }
@@ -306,13 +311,13 @@ impl Learner {
         }
     }
 
-    /// The disk has finished a step: what waited for it goes on.
+    /// Enters `phase` after a disk operation, and handles the queued packets.
     fn unblocked(&mut self, now: Instant, phase: LearnerPhase) {
         self.phase = phase;
         self.heard = now;
         while !self.phase.is_blocked() && self.phase != LearnerPhase::Dead {
             let Some(packet) = self.inbox.pop_front() else {
-                // It may have held hundreds of thousands.
+                // Free the queue, which may have held hundreds of thousands of packets.
                 self.inbox = VecDeque::new();
                 return;
             };
@@ -321,7 +326,7 @@ impl Learner {
         }
     }
 
-    /// Bytes of a snapshot came: the leader is not silent.
+    /// Reports that snapshot bytes arrived, which restarts the leader's timeout.
     pub fn heard(&mut self, now: Instant) {
         self.heard = now;
     }
@@ -331,7 +336,7 @@ impl Learner {
         self.abandon("the leader's connection was closed");
     }
 
-    /// Time has passed: call it at [`Learner::timer`], or more often.
+    /// Checks timeouts and sends keep-alives. Call it at [`Learner::timer`], or more often.
     pub fn tick(&mut self, now: Instant) {
         if self.timer().is_none_or(|at| now < at) {
             return;
@@ -346,8 +351,8 @@ impl Learner {
         }
     }
 
-    /// When [`Learner::tick`] is to be called at the latest. While the disk works the leader may be silent, and is told that this learner
-    /// is alive.
+    /// The deadline for the next call to [`Learner::tick`]. During a disk operation the leader does not time out, and
+    /// the timer drives keep-alive pings.
     pub fn timer(&self) -> Option<Instant> {
         match self.phase {
             LearnerPhase::Dead | LearnerPhase::SavingAccepted => None,
@@ -362,27 +367,27 @@ impl Learner {
         }
     }
 
-    /// Tells a leader that accepts it how far this learner is.
+    /// Sends a keep-alive ping with this learner's progress, if the leader accepts them.
     fn give_sign(&mut self, zxid: Zxid) {
         if self.gives_signs {
             self.send(QuorumPacket::new(PacketType::PING, zxid));
         }
     }
 
-    /// Whether so much waits for the disk that the shell had better read little from the leader until a step is carried out. What
-    /// waits for a commit or for UPTODATE does not count: these come behind it.
+    /// Whether the caller should read slowly from the leader until the disk operation completes. Waiting for COMMIT or
+    /// UPTODATE never causes back-pressure, because those packets still have to be read.
     pub const fn is_full(&self) -> bool {
         let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.gives_signs;
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { WAITING_BYTES_MAX / 4 };
         self.phase.is_blocked() && self.waiting_bytes > bytes_max
     }
 
-    /// Whether the shell had better read next to nothing, as the learner would soon have to give up.
+    /// Whether the caller should almost stop reading, because the backlog is approaching its limit.
     pub const fn is_nearly_overfull(&self) -> bool {
         self.phase.is_blocked() && self.waiting_bytes > WAITING_BYTES_MAX / 2
     }
 
-    /// The log holds everything up to here durably.
+    /// Reports that the log is durable up to `through`.
     pub fn durable(&mut self, now: Instant, through: Zxid) {
         self.durable = self.durable.max(through);
         match self.phase {
@@ -392,7 +397,7 @@ impl Learner {
         }
     }
 
-    /// What the epoch files hold now.
+    /// Reports the epochs that are now durable.
     pub fn epochs_saved(&mut self, now: Instant, accepted: Epoch, current: Epoch) {
         match self.phase {
             LearnerPhase::SavingAccepted if accepted >= self.epoch => self.accepted_is_saved(now),
@@ -401,7 +406,8 @@ impl Learner {
         }
     }
 
-    /// It is durable that this server's history has everything that it has ever acknowledged: the leader may count on it.
+    /// Lets the leader count on this server. Call it once it is durably recorded that the history has every write that
+    /// this server ever acknowledged.
     pub fn history_is_proven(&mut self) {
         if std::mem::take(&mut self.owes_proof) {
             self.send(QuorumPacket::new(PacketType::ACK, Zxid::new(self.epoch, 0)));
@@ -416,17 +422,17 @@ impl Learner {
         }
     }
 
-    /// What to do next.
+    /// Returns the next action.
     pub fn poll(&mut self) -> Option<LearnerAction> {
         next_action(&mut self.actions)
     }
 
-    /// How far it is.
+    /// The current phase.
     pub const fn phase(&self) -> LearnerPhase {
         self.phase
     }
 
-    /// Whom it follows.
+    /// The leader's id.
     pub const fn leader(&self) -> ServerId {
         self.leader
     }
@@ -441,12 +447,12 @@ impl Learner {
         self.epoch
     }
 
-    /// Which history the leader's data is of, as far as it said.
+    /// The history id that the leader reported, if any.
     pub const fn leaders_history(&self) -> HistoryId {
         self.leaders_history
     }
 
-    /// What the leader said of the key for sessions' passwords.
+    /// The leader's reported use of the session password key.
     pub const fn leaders_key(&self) -> KeyUse {
         self.leaders_key
     }
@@ -487,7 +493,7 @@ impl Learner {
     }
 }
 
-/// Why the leader's words cannot be followed.
+/// The reason for abandoning the leader.
 struct Refusal {
     why: String,
     want_snapshot: bool,
@@ -498,7 +504,7 @@ impl Refusal {
         Self { why, want_snapshot: false }
     }
 
-    /// The records do not fit to what is here.
+    /// The leader's records do not continue the local history.
     const fn gap(why: String) -> Self {
         Self { why, want_snapshot: true }
     }

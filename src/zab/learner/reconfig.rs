@@ -1,4 +1,4 @@
-//! What a learner hears of configurations besides NEWLEADER's: one is proposed, and one holds (`Learner.syncWithLeader`,
+//! Proposal and activation of configurations on a learner, except for the one in NEWLEADER (`Learner.syncWithLeader`,
 //! `Follower.processPacket`, `Observer.processPacket`).
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use crate::wire::op::OpCode;
 use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 impl Learner {
-    /// COMMITANDACTIVATE or INFORMANDACTIVATE of this zxid came: who leads is in front of its data.
+    /// Records the designated leader, whose id starts the data of COMMITANDACTIVATE and INFORMANDACTIVATE.
     pub(super) fn will_activate(&mut self, zxid: Zxid, data: Option<&Bytes>) -> Result<(), Refusal> {
         let leader = data.and_then(|data| Reader::new(data).i64().ok()).map(ServerId);
         let leader =
@@ -21,7 +21,7 @@ impl Learner {
         Ok(())
     }
 
-    /// A record goes to the log: the configuration that it proposes is to be saved before.
+    /// Call this before appending a record, so that a configuration that it proposes is saved first.
     pub(super) fn see_configuration(&mut self, zxid: Zxid, record: &Bytes) {
         if let Some(text) = configuration_of(record) {
             self.proposed_configurations.push_back((zxid, text.clone()));
@@ -29,8 +29,8 @@ impl Learner {
         }
     }
 
-    /// A record is committed: the configuration that it made holds, if the leader said so. What is told without a word about
-    /// that was committed long ago; NEWLEADER brings what holds now.
+    /// Activates a committed record's configuration if the leader asked for that. A reconfiguration with a plain COMMIT
+    /// is old history, and NEWLEADER carries the current configuration.
     pub(super) fn activate_committed(&mut self, zxid: Zxid) {
         let text = self.proposed_configurations.pop_front_if(|(proposed, _)| *proposed <= zxid);
         while self.activations.pop_front_if(|(activated, _)| *activated < zxid).is_some() {}

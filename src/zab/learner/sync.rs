@@ -1,12 +1,12 @@
-//! From ACKEPOCH to UPTODATE: taking over the leader's history (`Learner.syncWithLeader` of 3.9.5, whose order is kept).
+//! Synchronization from ACKEPOCH to UPTODATE, in the same order as `Learner.syncWithLeader` of Apache 3.9.5.
 //!
-//! Before NEWLEADER committed records go to the log as they come; that is Apache's order, only without gathering them first.
-//! At NEWLEADER: everything appended is durable, then currentEpoch is saved, then the ACK goes out. What is not committed by then
-//! waits for its commit or for UPTODATE.
+//! Before NEWLEADER, committed records are logged as they arrive (Apache buffers them first). At NEWLEADER the learner
+//! waits until the log is durable, saves currentEpoch, and then sends the ACK. Uncommitted proposals wait for their
+//! commit or for UPTODATE.
 //!
-//! Under load all that the ensemble wrote while a snapshot was sent and installed comes between NEWLEADER and UPTODATE: it goes to
-//! the log as it is committed, and only its ACKs wait. Held in memory until UPTODATE it would be without bound, and a server that
-//! needs a snapshot would never come back while the load lasts.
+//! Under load, all writes made during a snapshot's transfer and installation can arrive between NEWLEADER and UPTODATE.
+//! They are logged as they are committed, and only their ACKs wait. Buffering them until UPTODATE would take unbounded
+//! memory, so a server that needs a snapshot could never rejoin under load.
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ impl Learner {
     /// DIFF, TRUNC or SNAP.
     pub(super) fn sync_plan(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
         let zxid = packet.zxid;
-        // What lies beyond the leader's epoch would win every election from then on.
+        // A zxid beyond the leader's epoch would win every later election.
         if zxid < Zxid::ZERO || zxid.epoch() > self.epoch {
             return Err(Refusal::protocol(format!("{:?} of {zxid} in epoch {:#x}", packet.kind, self.epoch.0)));
         }
@@ -35,7 +35,7 @@ impl Learner {
                 self.act(LearnerAction::ReceiveSnapshot { zxid });
                 Ok(())
             }
-            // It would be a DIFF to what was told, not to what is here.
+            // The DIFF would be relative to the reported zxid, not to the real log.
             PacketType::DIFF | PacketType::TRUNC if self.options.want_snapshot => {
                 Err(Refusal::protocol(format!("received {:?} after requesting a snapshot", packet.kind)))
             }
@@ -65,7 +65,7 @@ impl Learner {
         }
     }
 
-    /// What is here up to `zxid` is the leader's history too.
+    /// Accepts the local log up to `zxid` as part of the leader's history.
     fn adopt(&mut self, zxid: Zxid) {
         self.base = zxid;
         self.appended = zxid;
@@ -73,10 +73,10 @@ impl Learner {
         self.act(LearnerAction::Commit(zxid));
     }
 
-    /// The log is cut, durably; its last record is `last` (the base of the log, if it has no record).
+    /// Reports that the log is durably truncated. `last` is its last record, or its base if it is empty.
     ///
-    /// A log that could not be cut at the right place is no base for what follows (ZOOKEEPER-1154, 3701): then the next
-    /// attempt asks for a snapshot. Only for the start of an epoch, which is no record, may the log end before it.
+    /// If the log does not end at the requested zxid, the next attempt asks for a snapshot (ZOOKEEPER-1154,
+    /// ZOOKEEPER-3701). The log may end earlier only if that zxid is the start of an epoch, which has no record.
     pub fn truncated(&mut self, now: Instant, last: Zxid) {
         if self.phase != LearnerPhase::Truncating {
             return;
@@ -89,7 +89,7 @@ impl Learner {
         }
     }
 
-    /// All bytes of the snapshot came, and they were good.
+    /// Reports that a complete, valid snapshot has arrived.
     pub fn snapshot_received(&mut self, now: Instant) {
         if self.phase == LearnerPhase::ReceivingSnapshot {
             self.heard = now;
@@ -98,7 +98,7 @@ impl Learner {
         }
     }
 
-    /// The snapshot is this server's state, durably.
+    /// Reports that the snapshot is durably installed.
     pub fn snapshot_installed(&mut self, now: Instant, zxid: Zxid) {
         if self.phase == LearnerPhase::Installing && zxid == self.base {
             (self.appended, self.durable) = (zxid, zxid);
@@ -107,7 +107,7 @@ impl Learner {
         }
     }
 
-    /// A packet between the plan and UPTODATE.
+    /// Handles a packet after DIFF, TRUNC or SNAP, up to UPTODATE.
     pub(super) fn sync_packet(&mut self, now: Instant, packet: QuorumPacket) -> Result<(), Refusal> {
         let is_before_new_leader = self.phase == LearnerPhase::Synchronising;
         match packet.kind {
@@ -151,8 +151,9 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// The version of a configuration is a zxid and is kept for ever. It may be of a later epoch than the leader's, if the leader's data
-    /// was restored and its configuration was not, but not out of reach of all later leaders.
+    /// Rejects a configuration version that no later leader could reach, because versions are zxids and never decrease.
+    /// A somewhat later epoch than the leader's is valid: the leader's data may have been restored without its
+    /// configuration.
     fn check_version(&self, text: &[u8]) -> Result<(), Refusal> {
         let version = Zxid(version_of(text).unwrap_or(0));
         if !self.options.reconfig_enabled || version.epoch().is_in_reach_of(self.epoch) {
@@ -164,18 +165,20 @@ impl Learner {
         )))
     }
 
-    /// Whether NEWLEADER brought a configuration that is proposed in the leader's term and not committed: an Apache leader sends that
-    /// to a learner that joins meanwhile. It is activated by COMMITANDACTIVATE, or never; a learner that activated it at UPTODATE
-    /// would elect and be counted without the quorum of the configuration before (seed 1319 of the simulator). A configuration of
-    /// any other epoch is activated by the beginning of this term: an earlier term proposed it, or its files are older than the
-    /// data (an Apache leader begins at epoch 1 after its data was wiped, whatever its configuration's version).
+    /// Whether NEWLEADER's configuration is an uncommitted proposal of this term, which an Apache leader sends to
+    /// joining learners. Only COMMITANDACTIVATE may activate it. A learner that activated it at UPTODATE would vote and
+    /// be counted without a quorum of the previous configuration (seed 1319 of the simulator).
+    ///
+    /// The start of this term activates a configuration of any other epoch. Either an earlier term proposed it, or its
+    /// files predate the data: an Apache leader restarts at epoch 1 after a data wipe, regardless of its
+    /// configuration's version.
     fn is_only_proposed(&self, text: &[u8]) -> bool {
         version_of(text)
             .map(Zxid)
             .is_some_and(|version| version.epoch() == self.epoch && version.counter() > 0 && version > self.appended)
     }
 
-    /// The last proposal that came.
+    /// The last proposal received.
     fn last_queued(&self) -> Zxid {
         self.unlogged.back().map_or(self.appended, |(zxid, _)| *zxid)
     }
@@ -183,7 +186,7 @@ impl Learner {
     fn sync_proposal(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
         let record = record_of(zxid, data)?;
         if zxid <= self.base {
-            // The snapshot of an Apache leader may be later than the decision what to send behind it.
+            // An Apache leader may take its snapshot after choosing the records to send, so the two can overlap.
             return Ok(());
         }
         let last = self.last_queued();
@@ -220,7 +223,7 @@ impl Learner {
 
     fn sync_inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
         if self.unlogged.get(self.committed_count).is_none_or(|(next, _)| *next != zxid) {
-            // An observer may have been sent proposals that were not committed; what is informed counts.
+            // An observer may have received uncommitted proposals. INFORM overrides them.
             self.drop_uncommitted();
             self.sync_proposal(zxid, data)?;
         }
@@ -233,11 +236,11 @@ impl Learner {
         }
     }
 
-    /// Moves what is committed to the log.
+    /// Moves committed records to the log.
     fn log_committed(&mut self) {
         let is_behind_new_leader = self.phase == LearnerPhase::AwaitUpToDate;
         while let Some((_, record)) = self.unlogged.front().filter(|_| self.committed_count > 0) {
-            // The configuration that came with NEWLEADER holds with UPTODATE, and this one behind it.
+            // This configuration must be activated after NEWLEADER's, which waits for UPTODATE.
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }
@@ -277,7 +280,8 @@ impl Learner {
         self.unblocked(now, LearnerPhase::AwaitUpToDate);
     }
 
-    /// UPTODATE: the second ACK, unless this server has to prove its history first, then those of the proposals that are durable by now, and what still waited for this.
+    /// Handles UPTODATE. Sends the second ACK, unless this server must prove its history first. Then logs the waiting
+    /// proposals and acknowledges the durable ones.
     fn up_to_date(&mut self) {
         self.owes_proof = true;
         if self.options.is_counted {
@@ -305,14 +309,14 @@ impl Learner {
     }
 }
 
-/// The version of a configuration, if the text is one.
+/// The version of a configuration, or `None` if the text is invalid.
 fn version_of(text: &[u8]) -> Option<i64> {
     let membership = std::str::from_utf8(text).ok().and_then(|text| Membership::parse_text(text).ok());
     membership.map(|membership| membership.version)
 }
 
-/// The record of a proposal, which has to be of the zxid that the packet names. It is read in full before it goes to the log: one
-/// that nobody can apply would keep this server from starting again.
+/// Validates a proposal's record, whose zxid must match the packet's. The record is fully decoded before it is logged,
+/// because an invalid one would prevent this server from restarting.
 pub(super) fn record_of(zxid: Zxid, data: Option<Bytes>) -> Result<Bytes, Refusal> {
     let record = data.as_deref().map(|data| TxnRecord::decode(data).map(|record| record.header.zxid));
     match (data, record) {
