@@ -1,9 +1,11 @@
-//! The life of a batch: open (writes join it), in flight (its log records are on their way to the disk), published.
+//! Batches of writes. A batch is first open (accepting writes), then in flight (being logged), then published.
 //!
-//! A batch is one group commit. Within it a *segment* ends wherever a client's read must see the state between two of its
-//! own writes: every segment has a version of its own, but all share the one sync. Answers lie in the batch as finished frames,
-//! sorted by shard, each with the number of changes that come before it: a shard fires those watches first, so an event
-//! reaches a client before any answer that shows the state behind it.
+//! A batch is one group commit. It is split into *segments* wherever a client's read must see the state between two of
+//! its own writes. Each segment has its own tree version, but all share one disk sync.
+//!
+//! Responses are stored as encoded frames, grouped by shard, each with the number of changes that precede it. A shard
+//! fires the watches for those changes first. So a client receives a watch event before any response that shows the
+//! change.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,26 +20,26 @@ use crate::wire::connect::Password;
 
 use super::message::ConnectionId;
 
-/// A durable batch as every shard gets it.
+/// A durable batch, shared by all shards.
 pub struct Published {
     /// In order; a shard takes them one at a time.
     pub segments: Vec<Segment>,
-    /// When it was known that they may be seen.
+    /// When the batch was released to clients.
     pub decided: Instant,
 }
 
 impl Published {
-    /// Whether a client of this shard waits for an answer that is in it.
+    /// Whether the batch has a response for a client of this shard.
     pub fn answers(&self, shard: usize) -> bool {
         self.segments.iter().any(|segment| !segment.replies[shard].is_empty())
     }
 }
 
-/// Some writes, and the version that holds them.
+/// Consecutive writes and the resulting tree version.
 pub struct Segment {
     /// The tree after all of its writes.
     pub version: Version,
-    /// What its writes changed, in their order.
+    /// The changes made by its writes, in order.
     pub changes: Vec<Change>,
     /// Answers by shard, in the order of the writes.
     pub replies: Vec<Vec<Reply>>,
@@ -45,18 +47,18 @@ pub struct Segment {
     pub frames: Vec<u8>,
 }
 
-/// An answer that was waiting for the disk.
+/// A response that is held until its batch is durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     /// The receiver.
     pub connection: ConnectionId,
     /// How many of the segment's changes come before it.
     pub changes_before: usize,
-    /// What it is.
+    /// The content.
     pub kind: ReplyKind,
 }
 
-/// What an answer is.
+/// The content of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyKind {
     /// A frame to send.
@@ -74,15 +76,15 @@ pub enum ReplyKind {
     },
     /// The handshake failed: no such session, or a wrong password.
     Refused,
-    /// The connection ends after what it has been told before (its session has ended, the client is ahead of the server, there is
-    /// no room for a session).
+    /// Close the connection after its earlier responses: the session has ended, the client is ahead of the server, or
+    /// the log has no space for a new session.
     Close,
 }
 
-/// A batch that writes join.
+/// The batch that accepts new writes.
 #[derive(Default)]
 pub(super) struct OpenBatch {
-    /// Log records, encoded and framed as they will lie on the disk.
+    /// Log records in their on-disk format.
     pub(super) log: BatchBuilder,
     /// The last record's zxid.
     pub(super) last: Option<Zxid>,
@@ -90,20 +92,20 @@ pub(super) struct OpenBatch {
     pub(super) records: u64,
     /// Segments that are closed.
     pub(super) closed: Vec<Segment>,
-    /// The segment that writes join.
+    /// The open segment (this field and the next three).
     pub(super) changes: Vec<Change>,
     pub(super) frames: Vec<u8>,
     pub(super) replies: Vec<Vec<Reply>>,
     pub(super) replies_len: usize,
-    /// Whether records joined since the last cut.
+    /// Whether the open segment has records.
     pub(super) segment_has_records: bool,
-    /// The records once more, one behind the other, for the peers of a leader; empty elsewhere.
+    /// On a leader: a concatenated copy of the records, for the learners. Empty otherwise.
     pub(super) proposals: Vec<u8>,
     /// Their zxids, and where each ends.
     pub(super) proposal_ends: Vec<(Zxid, usize)>,
     /// The configuration that its last record proposes, if it does.
     pub(super) reconfiguration: Option<Arc<Membership>>,
-    /// `sync` requests in it that a leader has to have confirmed.
+    /// Number of `sync` requests that wait for a quorum to confirm the leader.
     pub(super) unconfirmed_syncs: u32,
     /// Whether it answers a reconfiguration that this server has yet to save.
     pub(super) awaits_configuration: bool,
@@ -113,12 +115,11 @@ pub(super) struct OpenBatch {
     pub(super) made: Moments,
 }
 
-/// When several things happened, each time once with how many things happened then: few, because the clock is read once a turn.
+/// Run-length encoded timestamps. There are few distinct ones, because the clock is read once per turn.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Moments(Vec<(Instant, u64)>);
 
 impl Moments {
-    /// One more thing.
     pub(super) fn note(&mut self, at: Instant) {
         match self.0.last_mut() {
             Some((last, count)) if *last == at => *count += 1,
@@ -126,12 +127,11 @@ impl Moments {
         }
     }
 
-    /// How long ago they were at `now`, and how many share it.
+    /// The age of each timestamp at `now`, with its count.
     pub(super) fn ages(&self, now: Instant) -> impl Iterator<Item = (Duration, u64)> {
         self.0.iter().map(move |(at, count)| (now.since(*at), *count))
     }
 
-    /// How many.
     pub(super) fn count(&self) -> u64 {
         self.0.iter().map(|(_, count)| count).sum()
     }
@@ -142,19 +142,19 @@ impl OpenBatch {
         Self { replies: vec![Vec::new(); shards], ..Self::default() }
     }
 
-    /// Whether there is nothing in it at all.
+    /// Whether the batch has neither records nor responses.
     pub(super) fn is_empty(&self) -> bool {
         !self.segment_has_records && self.last.is_none() && self.closed.is_empty() && self.replies_len == 0
     }
 
-    /// Lets an answer wait for this batch.
+    /// Queues a response until this batch is published.
     pub(super) fn reply(&mut self, connection: ConnectionId, kind: ReplyKind) {
         let changes_before = self.changes.len();
         self.replies[usize::from(connection.shard)].push(Reply { connection, changes_before, kind });
         self.replies_len += 1;
     }
 
-    /// Ends the segment that writes join; `version` holds all of them.
+    /// Closes the open segment. `version` must include all its writes.
     pub(super) fn end_segment(&mut self, version: Version) {
         let shards = self.replies.len();
         self.closed.push(Segment {

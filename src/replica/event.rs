@@ -1,8 +1,8 @@
-//! What happens to a server, and what it has to do about it: the whole seam between the [`Replica`](super::Replica) and the world.
+//! Events and actions: the interface between the [`Replica`](super::Replica) and all I/O.
 //!
-//! Bytes of other servers come in and go out as they are on the wire: how they are cut into packets is the replica's business, so
-//! that a simulator can cut them anywhere. Whoever performs the actions keeps the order of those that concern the same thing: the
-//! log, one peer, one link, one shard.
+//! Traffic between servers passes through as raw bytes. The replica parses the packets itself, so the simulator can
+//! split the stream anywhere. The caller must keep the order of actions for the same destination: the log, a peer, a
+//! link or a shard.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +17,7 @@ use crate::time::{Instant, WallTime};
 use crate::tree::{Tree, Version};
 pub use crate::zab::{LearnerRank, LinkId};
 
-/// How the replica behaves; `config` fills it.
+/// Replica settings, filled in by `config`.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How many shards there are.
@@ -26,20 +26,20 @@ pub struct Options {
     pub snapshot_txns_max: u64,
     /// Bytes of log after which a snapshot is written, at the latest (`snapSizeLimitInKb`); 0: no limit.
     pub snapshot_bytes_max: u64,
-    /// How often containers and TTL znodes are looked through, in milliseconds (`znode.container.checkIntervalMs`).
+    /// Interval between checks of container and TTL znodes, in milliseconds (`znode.container.checkIntervalMs`).
     pub container_check_interval_ms: u64,
     /// How many of them may be removed in a minute (`znode.container.maxPerMinute`).
     pub containers_per_minute_max: u32,
-    /// For what has to be spread, such as the time of snapshots.
+    /// Random seed, used for example to stagger snapshots.
     pub seed: u64,
 }
 
-/// The two clocks, read once per event by the shell.
+/// Both clocks, read once per event by the caller.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// For waits.
+    /// Monotonic time, for timeouts.
     pub instant: Instant,
-    /// For znodes.
+    /// Wall-clock time, for znode timestamps.
     pub wall: WallTime,
 }
 
@@ -47,68 +47,67 @@ pub struct Now {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DialId(pub u32);
 
-/// What happened.
+/// An input to the replica.
 pub enum Event {
-    /// A shard told something.
+    /// Messages from a shard.
     Shard(ShardBatch),
     /// All records up to this one are durable.
     LogDurable(Zxid),
-    /// The log takes batches for certain as long as the sum of what they cost, counted from the start of the server, is not
-    /// above this.
+    /// The log guarantees space for batches while their total cost since server start does not exceed `admit_through`.
     LogRoom {
-        /// The sum, bytes.
+        /// The limit for the total cost, in bytes.
         admit_through: u64,
-        /// Whether the disk has no room for more at present.
+        /// Whether the disk currently has no space beyond that.
         full: bool,
     },
     /// A snapshot is written and durable.
     SnapshotDone(Zxid),
-    /// Time passed; several times a tick.
+    /// A timer event, sent several times per tick.
     Tick,
 
-    /// The configurations are durable ([`Action::Configure`]); one for one.
+    /// The configurations are durable. Sent once per [`Action::Configure`].
     Configured,
     /// The configurations could not be saved. A restart would use the previous ones.
     ConfigureFailed,
     /// The epochs are durable ([`Action::SaveEpochs`]).
     EpochsSaved,
-    /// There is no room for them: those before hold.
+    /// There was no disk space for the epochs. The previous ones remain.
     EpochsFailed,
-    /// The log ends where it was to end, and this is the state there ([`Action::Truncate`]).
+    /// The log was truncated, and this is the state at its new end ([`Action::Truncate`]).
     Truncated(Box<Reloaded>),
-    /// What lies before the cut is not here any more; nothing was changed.
+    /// The data before the truncation point is no longer available. Nothing was changed.
     TruncateImpossible,
-    /// The state that the leader sent is durable and has replaced what was there ([`Action::Install`]).
+    /// The leader's snapshot is durable and has replaced the local state ([`Action::Install`]).
     Installed(Zxid),
-    /// There is no room for it; on the disk everything is as before.
+    /// There was no disk space for the leader's snapshot. The disk is unchanged.
     InstallFailed(Zxid),
 
-    /// Another server's vote has come over the election port: the bytes of one frame.
+    /// A vote arrived on the election port.
     Notification {
-        /// Whose connection it came over.
+        /// The sender.
         from: ServerId,
         /// The frame without its length.
         bytes: Vec<u8>,
     },
-    /// A connection to this server stands, by which votes go both ways.
+    /// An election connection to this peer is established. It carries votes in both directions.
     PeerConnected(ServerId),
-    /// There is none any more, or one that was wanted could not be made: it has nothing to say at present.
+    /// The peer is unreachable: its last election connection closed, or connecting failed.
     PeerLost(ServerId),
     /// A learner has connected to the quorum port, from this address.
     LinkOpened(LinkId, SocketAddr),
-    /// It sent this.
+    /// Bytes received from a learner.
     LinkBytes(LinkId, Vec<u8>),
-    /// It takes a state that is sent to it ([`Action::SnapshotToLink`]): some more of it has left.
+    /// More of a snapshot was sent to the learner ([`Action::SnapshotToLink`]).
     LinkProgress(LinkId),
-    /// The kernel has taken everything that was sent to it before [`Action::TellWhenSent`].
+    /// The kernel has accepted everything queued for the learner before [`Action::TellWhenSent`].
     LinkSent(LinkId),
-    /// Its connection has ended.
+    /// A learner's connection was closed.
     LinkClosed(LinkId),
     /// The addresses of a member ([`Action::LookUpMember`]); none if they could not be looked up in time.
     MemberAddresses(ServerId, Vec<IpAddr>),
-    /// The connection to the leader stands ([`Action::Dial`]).
+    /// The connection to the leader is established ([`Action::Dial`]).
     LeaderConnected(DialId),
-    /// The leader sent this.
+    /// Bytes received from the leader.
     LeaderBytes(DialId, Vec<u8>),
     /// The leader could not be reached, or the connection to it has ended.
     LeaderLost(DialId),
@@ -122,7 +121,7 @@ pub struct Reloaded {
     pub sessions: BTreeMap<SessionId, i32>,
 }
 
-/// What has to be done.
+/// An operation that the caller performs for the replica.
 pub enum Action {
     /// Append these records to the log, as one group commit.
     Append(Batch),
@@ -133,44 +132,45 @@ pub enum Action {
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
     },
-    /// Tell a shard.
+    /// Send a message to a shard.
     ToShard(usize, ToShard),
 
-    /// The ensemble's configurations are others: let them be known wherever its servers are dialled, and make them durable, before
-    /// everything that the log is given later. [`Event::Configured`] or [`Event::ConfigureFailed`] answers.
+    /// The configurations changed. Use them for new peer connections, and make them durable before any later log
+    /// record. Answer with [`Event::Configured`] or [`Event::ConfigureFailed`].
     Configure {
         /// The committed configuration.
         committed: Arc<Membership>,
         /// A newer proposed configuration, if there is one.
         last_seen: Option<Arc<Membership>>,
     },
-    /// Make these durable; those that are `None` stay as they are. [`Event::EpochsSaved`] answers, one for one and in order.
+    /// Save the epochs durably, leaving `None` fields unchanged. Answer each with [`Event::EpochsSaved`], in order.
     SaveEpochs(EpochChange),
-    /// Cut everything behind this transaction off the log, and read the state there. [`Event::Truncated`] answers.
+    /// Truncate the log after this zxid and reload the state. Answer with [`Event::Truncated`].
     Truncate(Zxid),
-    /// Replace everything by this state, which a leader sent. [`Event::Installed`] answers.
+    /// Replace the stored state with the leader's snapshot. Answer with [`Event::Installed`].
     Install {
         /// The tree.
         version: Version,
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
-        /// Whether it has nothing of this server's data. Then this data is kept, instead of data that was replaced earlier.
+        /// Whether the snapshot contains none of this server's data. If so, the storage keeps the current files instead
+        /// of those replaced earlier.
         is_foreign: bool,
     },
 
-    /// Send a vote: dial first if need be, and if an earlier one to the same server has not left yet, replace it. Sent again
-    /// when the connection is made anew.
+    /// Send a vote, connecting first if necessary. It replaces an unsent vote for the same server. Resend it after a
+    /// reconnect.
     Notify {
         /// The receiver.
         to: ServerId,
         /// The frame without its length.
         bytes: Arc<[u8]>,
     },
-    /// Take connections of learners on the quorum port, or close the port and every link.
+    /// If true, accept learners on the quorum port. If false, close the port and all links.
     Listen(bool),
     /// Send to a learner.
     ToLink(LinkId, Vec<u8>),
-    /// Send this state to a learner as Apache's snapshot stream, between what was sent before and what will be sent after.
+    /// Send this state to a learner in Apache's snapshot format, in order with everything else on the link.
     SnapshotToLink {
         /// The receiver.
         link: LinkId,
@@ -178,7 +178,8 @@ pub enum Action {
         version: Version,
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
-        /// What [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH) is to say, if a reconfiguration is part of this state and does not hold yet.
+        /// The content for [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH), if the state includes a reconfiguration that
+        /// is not active yet.
         configuration: Option<Arc<Membership>>,
     },
     /// Send a learner the log's records after `after` up to `through`, in order with everything else on this link, each as
@@ -194,17 +195,16 @@ pub enum Action {
     },
     /// Report [`Event::LinkSent`] when the kernel has taken everything that was sent to this learner before.
     TellWhenSent(LinkId),
-    /// Keep the log after this transaction for learners, as far as there is room. `None`: no learner needs it.
+    /// Keep the log after this zxid for learners, as far as space allows. `None`: no learner needs it.
     KeepLog(Option<Zxid>),
-    /// End the connection of a learner, behind what was sent to it.
+    /// Close a learner's connection after sending its queued data.
     CloseLink(LinkId),
     /// Look up the addresses that the configuration names for this server. [`Event::MemberAddresses`] answers soon, even without a name server.
     LookUpMember(ServerId),
-    /// Connect to the leader; tried again for as long as the settings say. [`Event::LeaderConnected`] or
-    /// [`Event::LeaderLost`] answers.
+    /// Connect to the leader, retrying as configured. Answer with [`Event::LeaderConnected`] or [`Event::LeaderLost`].
     Dial(DialId, ServerId),
     /// Send to the leader.
     ToLeader(DialId, Vec<u8>),
-    /// End the connection to the leader. Nothing of it is heard any more.
+    /// Close the connection to the leader, and report no more events for it.
     HangUp(DialId),
 }

@@ -1,4 +1,4 @@
-//! What shards and the replica tell each other. They do it in batches: one wake-up carries all that a turn brought.
+//! Messages between the shards and the replica. They are batched, so that one wake-up delivers all messages of a turn.
 
 use std::any::Any;
 use std::fmt;
@@ -17,15 +17,15 @@ use crate::wire::op::OpCode;
 
 use super::batch::Published;
 
-/// A connection's address: which shard, which of its slots, and which use of the slot, so that an answer to a
-/// connection that is gone never reaches its successor. Packed into the [`Owner`] of a session.
+/// Identifies a connection by shard, slot and generation. The generation keeps responses for a closed connection from
+/// reaching the slot's next user. The id is packed into a session's [`Owner`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId {
     /// The shard's number.
     pub shard: u8,
     /// The slot within the shard.
     pub slot: u32,
-    /// Which use of the slot, counting from 1 and wrapping at 24 bits.
+    /// Counts the uses of the slot, starting at 1 and wrapping at 24 bits.
     pub generation: u32,
 }
 
@@ -39,12 +39,12 @@ impl ConnectionId {
         if next == 0 { 1 } else { next }
     }
 
-    /// As the sessions know it.
+    /// Packs the id for the session table.
     pub const fn owner(self) -> Owner {
         Owner(((self.shard as u64) << 56) | ((self.generation as u64) << 32) | self.slot as u64)
     }
 
-    /// From what the sessions know.
+    /// Unpacks an id from the session table.
     pub const fn of(owner: Owner) -> Self {
         Self {
             shard: (owner.0 >> 56) as u8,
@@ -54,46 +54,46 @@ impl ConnectionId {
     }
 }
 
-/// What a shard has to tell since the last time.
+/// A shard's messages since its previous batch.
 #[derive(Debug, Default)]
 pub struct ShardBatch {
-    /// The bodies of the writes, one behind the other.
+    /// The concatenated request bodies.
     pub bodies: Vec<u8>,
     /// In the order in which they happened on the shard.
     pub items: Vec<ShardItem>,
 }
 
 impl ShardBatch {
-    /// Whether there is nothing to tell.
+    /// Whether the batch has no items.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 }
 
-/// One thing that happened on a shard.
+/// One message from a shard.
 #[derive(Debug)]
 pub enum ShardItem {
-    /// A client wants a session.
+    /// A client opens or resumes a session.
     Connect(Connect),
-    /// A client wants something changed, or wants to be told when all before it is visible (`sync`).
+    /// A write request or a `sync`.
     Write(Write),
-    /// The session's client was heard at this instant.
+    /// A client was active, which keeps its session alive.
     Heard {
-        /// On which connection.
+        /// The client's connection.
         connection: ConnectionId,
-        /// Which session.
+        /// The client's session.
         session: SessionId,
-        /// When.
+        /// The time of the activity.
         at: Instant,
     },
-    /// A question whose answer needs every shard and the replica (four-letter words).
+    /// A query that needs data from every shard and the replica, for a four-letter command.
     Ask(Ask),
     /// This shard's part of the answer to a question.
     Told(Ask, Part),
 }
 
 impl ShardItem {
-    /// Whether it has its place among the requests of its connection, and may have to wait for the log.
+    /// Whether the item is ordered with its connection's other requests, and so may have to wait for the log.
     pub fn is_logged_in_order(&self) -> bool {
         matches!(self, Self::Connect(_) | Self::Write(_))
     }
@@ -104,9 +104,9 @@ impl ShardItem {
 pub struct Connect {
     /// The connection.
     pub connection: ConnectionId,
-    /// The session to go on with, or none for a new one.
+    /// The session to resume, or `SessionId::NONE` for a new one.
     pub session: SessionId,
-    /// Its password; `None` if it had not even the right length.
+    /// The session password, or `None` if it had the wrong length.
     pub password: Option<Password>,
     /// The timeout asked for, in milliseconds.
     pub timeout_ms: i32,
@@ -117,7 +117,7 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// A wish for a new session, by a client that has seen nothing yet.
+    /// A request for a new session, from a client that has seen no zxid yet.
     pub fn anew(connection: ConnectionId, timeout_ms: i32) -> Self {
         Self {
             connection,
@@ -137,16 +137,16 @@ pub struct Write {
     pub connection: ConnectionId,
     /// Its session.
     pub session: SessionId,
-    /// The client's number for it.
+    /// The client's request id.
     pub xid: Xid,
-    /// What it asks for.
+    /// The operation.
     pub op: OpCode,
-    /// As whom.
+    /// The client's identities, for ACL checks.
     pub identities: Arc<[Id<'static>]>,
     /// Its body within [`ShardBatch::bodies`].
     pub body: Range<usize>,
-    /// Whether reads of the same session wait between its last write and this one: they must see the state between
-    /// the two, so a version has to be cut there.
+    /// Whether the session has reads queued between its previous write and this one. They must see the state between
+    /// the two, which needs its own version.
     pub after_read: bool,
     /// When the shard handed it over.
     pub handed: Instant,
@@ -169,18 +169,18 @@ impl Write {
     }
 }
 
-/// A question to all parts of the server, with a ticket to find the asker again.
+/// A query to the replica and all shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ask {
     /// The shard that asks.
     pub shard: u8,
-    /// Its number for the question.
+    /// The shard's id for this query, used to route the answer.
     pub ticket: u32,
-    /// What it wants to know.
+    /// The kind of query.
     pub question: Question,
 }
 
-/// What can be asked.
+/// The kinds of queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
     /// Counters, latencies, totals.
@@ -191,50 +191,50 @@ pub enum Question {
     Sessions,
     /// The watches, one by one.
     Watches,
-    /// Forget the counters and latencies.
+    /// Reset the counters and latencies.
     ResetStats,
-    /// Forget the counters of each connection.
+    /// Reset the counters of each connection.
     ResetConnections,
 }
 
-/// What the replica tells a shard.
+/// A message from the replica to a shard.
 #[derive(Clone)]
 pub enum ToShard {
     /// A batch is durable: its versions, events and answers.
     Published(Arc<Published>),
-    /// The session of this connection lives elsewhere by now: close it.
+    /// Close this connection: its session has moved, or the server no longer accepts its requests.
     Displaced(ConnectionId),
     /// The session of this connection has moved to another server. Close the connection at the next request other than `closeSession`, as
     /// Apache's leader does, and after a tick in any case.
     Left(ConnectionId),
-    /// Somebody asks: tell your part ([`ShardItem::Told`]).
+    /// Send this shard's part of the answer to a query ([`ShardItem::Told`]).
     Tell(Ask),
-    /// The whole answer to a question of this shard's: the replica's part, and every shard's.
+    /// The complete answer to this shard's query.
     Answer(Ask, Arc<Gathered>),
-    /// The server's part in the ensemble is another one now: whom it serves, from which version on.
+    /// The server's role changed. Serve clients accordingly, starting from this version.
     Standing(Standing, Version),
-    /// Nothing more will come: finish.
+    /// Shut down. This is the last message.
     Stop,
 }
 
-/// What a server is in its ensemble, and what that means for its clients.
+/// The server's role, which determines which clients it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It is alone, and serves.
+    /// Not part of an ensemble. Serves clients.
     Standalone,
-    /// It has no leader: clients are closed and refused.
+    /// No leader. Closes and refuses client connections.
     Looking,
-    /// It has no leader, but serves clients that are content with reading (`readonlymode.enabled`).
+    /// No leader. Serves read-only clients (`readonlymode.enabled`).
     ReadOnly,
-    /// It leads, and serves (unless `leaderServes` is off).
+    /// Leader. Serves clients unless `leaderServes` is off.
     Leading,
-    /// It follows with a vote, and serves.
+    /// Follower. Serves clients.
     Following,
-    /// It follows without a vote, and serves.
+    /// Observer. Serves clients.
     Observing,
 }
 
-/// A shard's part of an answer. It travels sealed: only shards know what is in it.
+/// A shard's part of an answer, opaque to the replica.
 #[derive(Clone)]
 pub struct Part(pub Arc<dyn Any + Send + Sync>);
 
@@ -253,18 +253,19 @@ pub struct Gathered {
     pub parts: Vec<Part>,
 }
 
-/// What only the replica knows, for four-letter words.
+/// The replica's statistics, for four-letter commands.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaReport {
-    /// All sessions: id, timeout in milliseconds, milliseconds until it expires unless heard of.
+    /// All sessions. Filled in only for `Question::Sessions`.
     pub sessions: Vec<SessionReport>,
-    /// Sessions.
+    /// Number of sessions.
     pub session_count: u64,
     /// Sessions that have expired since the server started.
     pub expired_count: u64,
     /// Writes applied and not yet durable.
     pub outstanding: u64,
-    /// Bytes of the last, smallest and largest transaction; all zero before the first, of a member before the first that it leads.
+    /// Sizes of the last, smallest and largest transaction in bytes. All zero until this server creates a transaction,
+    /// standalone or as leader.
     pub proposal_size: [u64; 3],
     /// Transactions since the server started.
     pub txn_count: u64,
@@ -274,22 +275,22 @@ pub struct ReplicaReport {
     pub snapshot_count: u64,
     /// How long requests waited for their batch, and batches for a quorum, since the server started or `srst`.
     pub stages: Stages,
-    /// How long transactions took to come so far, since then.
+    /// How long transactions took to reach each milestone, in the same period.
     pub milestones: Milestones,
     /// Digest samples, oldest first: zxid and tree digest.
     pub digests: Vec<(Zxid, u64)>,
-    /// What it is in its ensemble; `None` of a server that stands alone.
+    /// The ensemble status, or `None` on a standalone server.
     pub ensemble: Option<EnsembleReport>,
 }
 
-/// What a member of an ensemble tells of it, for four-letter words.
+/// A member's ensemble status, for four-letter commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnsembleReport {
-    /// Its part.
+    /// This server's role.
     pub standing: Standing,
     /// Members that vote.
     pub voters: u64,
-    /// Who leads, if it knows.
+    /// The leader, if known.
     pub leader: Option<ServerId>,
     /// The epoch of that leader.
     pub epoch: Epoch,
@@ -305,18 +306,18 @@ pub struct EnsembleReport {
     pub learners: Vec<LearnerReport>,
     /// `sync` requests that wait.
     pub pending_syncs: u64,
-    /// Transactions after which this server's digest was not the leader's.
+    /// Transactions after which this server's digest differed from the leader's.
     pub digest_mismatches: u64,
-    /// What it did for learners since the server started.
+    /// Work done for learners since the server started.
     pub syncs: SyncCounts,
 }
 
-/// What a leader did for its learners.
+/// Counts of a leader's synchronizations and session revalidations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncCounts {
-    /// Learners that were sent the records that they lacked, or told to cut their log.
+    /// Synchronizations by DIFF or TRUNC.
     pub diffs: u64,
-    /// Learners that were sent the whole state.
+    /// Synchronizations by SNAP.
     pub snapshots: u64,
     /// Sessions that learners asked about.
     pub revalidations: u64,
@@ -325,26 +326,26 @@ pub struct SyncCounts {
 /// A learner as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LearnerReport {
-    /// Which server.
+    /// The learner's id.
     pub server: ServerId,
     /// Whether it follows without a vote.
     pub is_observer: bool,
-    /// Whether it is up to date, and counts.
+    /// Whether it has finished synchronizing.
     pub is_synced: bool,
     /// The last transaction that it has acknowledged.
     pub acked: Zxid,
-    /// How many transactions it is behind what was proposed.
+    /// Number of proposals that it has not acknowledged.
     pub lag: u64,
 }
 
 /// A session, for `dump`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionReport {
-    /// Which.
+    /// The session id.
     pub session: SessionId,
     /// Its timeout in milliseconds.
     pub timeout_ms: i32,
-    /// When it expires unless heard of before, in milliseconds from now.
+    /// Milliseconds until the session expires unless it is touched.
     pub expires_in_ms: u64,
 }
 

@@ -1,5 +1,5 @@
-//! The whole node as one state machine: events and the time go in, actions come out, and nothing here knows a clock, a socket, a
-//! disk or a thread. The server runs it on one executor; the simulator runs the same code from a seed.
+//! The whole node as one state machine. It takes events and the time, and returns actions. It uses no clock, socket,
+//! disk or thread. The server runs it on one executor, and the simulator runs the same code from a seed.
 //!
 //! ```text
 //!  shards ──ShardBatch──▶ ┌─────────── Replica ───────────┐ ──Append, Snapshot──▶ log core
@@ -9,13 +9,13 @@
 //!                         └───────────────────────────────┘
 //! ```
 //!
-//! **Save, then say.** What a request changed, and the answer to it, wait in the batch that holds its log record
-//! ([`batch`]). On a server that stands alone the report that this batch is durable is the only thing that lets them out; in an
-//! ensemble it is the leader's commit, which counts durable acknowledgements of a quorum.
+//! **Persist before responding.** A request's changes and its response wait in the batch that holds its log record
+//! ([`batch`]). A standalone server releases them only when the batch is durable. An ensemble member releases them when
+//! the leader commits, which requires the batch to be durable on a quorum.
 //!
-//! **Group commit.** Alone, one batch is on its way to the disk; what comes meanwhile collects in the next one, which leaves as soon
-//! as the first is durable, or a moment later if those who were just answered are likely to have more by then (`node/gather.rs`). A
-//! leader has a few on their way, as the way to a quorum is longer.
+//! **Group commit.** A standalone server has one batch in flight, and collects new writes in the next. That batch
+//! starts when the first is durable, or slightly later if the clients just answered are likely to write again
+//! (`node/gather.rs`). A leader has several batches in flight, because reaching a quorum takes longer.
 
 pub mod batch;
 pub mod event;

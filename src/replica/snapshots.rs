@@ -1,13 +1,13 @@
-//! When to write a snapshot: after `snapCount` transactions or so many bytes of log, as ZooKeeper does, each halved and
-//! randomised upwards so that the members of an ensemble do not all write theirs at once (Apache's
+//! Decides when to write a snapshot: after `snapCount` transactions or a number of log bytes. Each threshold is drawn
+//! between half and all of its limit, so that members do not all snapshot at once (Apache's
 //! `SyncRequestProcessor.shouldSnapshot`).
 //!
-//! Apache's limit of 4 GiB is a lot where the tree is small: with writes of 1 MB each a start would have to read gigabytes of log. So the
-//! limit also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]).
+//! Apache's limit of 4 GiB is too high for a small tree: with 1 MB writes, startup would replay gigabytes of log. So
+//! the limit also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]).
 
-/// The next snapshot is due when the log has grown by so many times the size of the last one,
+/// The limit for log growth, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// but not before it has grown by this many bytes. Both are upper limits, of which at least half has to be reached.
+/// The minimum for that limit. The actual threshold is between half and all of the limit.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Counts what was logged since the last snapshot.
@@ -40,12 +40,11 @@ impl SnapshotTrigger {
         self.bytes += bytes;
     }
 
-    /// Whether it is time.
     pub(super) fn is_due(&self) -> bool {
         self.txns > self.txns_at || (self.bytes_max > 0 && self.bytes > self.bytes_at)
     }
 
-    /// It is time, whatever was counted: the snapshot that was begun last will not be written.
+    /// Makes a snapshot due at once, because the last one was abandoned.
     pub(super) fn fire(&mut self) {
         self.txns = self.txns_at + 1;
     }
@@ -56,7 +55,7 @@ impl SnapshotTrigger {
         self.draw_bytes();
     }
 
-    /// Begins to count anew.
+    /// Resets the counters and draws new thresholds.
     pub(super) fn reset(&mut self) {
         self.txns = 0;
         self.bytes = 0;

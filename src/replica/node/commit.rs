@@ -1,10 +1,10 @@
-//! From a record to what clients may see: the open batch, the log, the publication.
+//! The commit path: adds records to the open batch, logs the batch, and publishes it to the shards.
 
 use super::*;
 use crate::storage::log::Batch;
 
 impl Replica {
-    /// Takes the record that the pipeline has just written into the open batch.
+    /// Adds the record that the pipeline has just produced to the open batch.
     pub(super) fn booked(&mut self, zxid: Zxid) {
         let len = self.record.len() as u64;
         self.open.log.push(zxid, &self.record);
@@ -52,8 +52,8 @@ impl Replica {
             self.append(records, batch.records);
         }
         let newest = batch.closed.last().expect("a segment was ended just now").version.zxid();
-        // A learner's records reach its log by another way, and its state grows by what is committed of them: it writes
-        // snapshots all the same, or its log would never become shorter. The sessions have to be of the version's moment.
+        // A learner logs its records elsewhere and applies them on commit. It still needs snapshots, or its log would
+        // grow forever. The sessions must match the snapshot's version.
         let is_served = self.is_deciding() || self.is_forwarding();
         let is_due = is_served && newest == self.pipeline.view().zxid() && self.is_snapshot_due();
         let snapshot_sessions = is_due.then(|| self.pipeline.sessions().iter().collect());
@@ -70,7 +70,7 @@ impl Replica {
         self.propose(now, batch.proposals, &batch.proposal_ends);
     }
 
-    /// Hands records to the log; there is room for them.
+    /// Hands records to the log. The caller is responsible for checking the space.
     pub(super) fn append(&mut self, batch: Batch, records: u64) {
         let log_bytes = batch.cost();
         self.trigger.logged(records, log_bytes);
@@ -82,7 +82,7 @@ impl Replica {
         self.actions.push_back(Action::Append(batch));
     }
 
-    /// Whether a snapshot has to be begun with the version that is cut now; it counts as begun then.
+    /// Whether to snapshot the version being cut now. If so, marks the snapshot as running.
     fn is_snapshot_due(&mut self) -> bool {
         let is_due = self.trigger.is_due() && !self.snapshot_running;
         if is_due {
@@ -92,7 +92,8 @@ impl Replica {
         is_due
     }
 
-    /// Everything through this is decided: durable on a server that stands alone, and on a quorum of an ensemble.
+    /// Marks batches up to `through` as committed: durable locally on a standalone server, or on a quorum in an
+    /// ensemble.
     pub(super) fn handle_committed(&mut self, through: Zxid) {
         for batch in &mut self.in_flight {
             match batch.last {
@@ -111,7 +112,7 @@ impl Replica {
         self.publish_ready();
     }
 
-    /// Publishes the batches, from the oldest on, that wait for nothing any longer.
+    /// Publishes batches in order, stopping at the first one that is not ready.
     pub(super) fn publish_ready(&mut self) {
         let mut segments = Vec::new();
         let is_ready =
@@ -142,8 +143,9 @@ impl Replica {
         self.begin_snapshot();
     }
 
-    /// Begins the snapshot that waits, if the log is durable through it: recovery would find the log's end before the snapshot
-    /// otherwise. Only in an ensemble it may not be: there the others can decide before this server's own disk.
+    /// Starts the pending snapshot once the log is durable up to its zxid. Otherwise recovery could find a log that
+    /// ends before the snapshot. Only ensemble members have to wait, because a quorum can commit before the local disk
+    /// has finished.
     pub(super) fn begin_snapshot(&mut self) {
         let durable = self.ensemble.as_ref().map(|ensemble| ensemble.log_durable);
         let is_covered = |(version, _): &mut (Version, Vec<(SessionId, i32)>)| {

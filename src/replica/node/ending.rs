@@ -11,31 +11,31 @@ use crate::session::Sessions;
 use crate::wire::header::Xid;
 use crate::wire::response::put_header_reply;
 
-/// Who asked for the end of a session, and waits for it.
+/// The sender of a pending `closeSession`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Asker {
     /// A client of this server.
     Client(ConnectionId, Xid),
-    /// A learner, for one of its clients: a transaction that ends the session has to have the number of the request.
+    /// A learner, on behalf of a client. The closing transaction must carry this cxid.
     Learner(i32),
 }
 
-/// See the file's page.
+/// The queue of sessions being closed.
 #[derive(Default)]
 pub(super) struct Endings {
     line: VecDeque<SessionId>,
-    /// Those of one session in the order in which they asked.
+    /// Pending close requests per session, in arrival order.
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
-    /// The last transaction that was made for an end.
+    /// The last transaction created to close a session.
     last: Zxid,
-    /// Sessions expire whose time was up at this moment, as far as nothing is heard of them until their turn comes.
+    /// Sessions that had timed out at this instant expire, unless they are touched before their turn.
     due: Instant,
-    /// The log had no room for the last one that had its turn. The next turn comes with more room, or with the next tick.
+    /// The log had no space for the last session tried. Retry when there is more space, or at the next tick.
     waits_for_room: bool,
 }
 
 impl Endings {
-    /// The client of this server that has asked for the end of this session and is not answered yet.
+    /// The local client that waits for this session to close.
     fn client(&self, session: SessionId) -> Option<ConnectionId> {
         self.askers.get(&session)?.iter().find_map(|asker| match asker {
             Asker::Client(connection, _) => Some(*connection),
@@ -43,27 +43,27 @@ impl Endings {
         })
     }
 
-    /// Whether this connection has asked for the end of its session and is not answered yet.
+    /// Whether this connection waits for the response to its `closeSession`.
     pub(super) fn owes(&self, session: SessionId, connection: ConnectionId) -> bool {
         self.client(session) == Some(connection)
     }
 
-    /// Whether an end has begun and is not complete. An earlier release would let such a session live on.
+    /// Whether any session is partly closed. An earlier release would keep such a session alive.
     pub(super) fn has_begun_any(&self, sessions: &Sessions) -> bool {
         self.line.iter().any(|session| sessions.is_ending(*session))
     }
 
-    /// Whether anybody waits for the end of a session.
+    /// Whether any close request is pending.
     pub(super) fn has_askers(&self) -> bool {
         !self.askers.is_empty()
     }
 
-    /// The log has more room.
+    /// Allows a retry after the log has reported more space.
     pub(super) fn room_changed(&mut self) {
         self.waits_for_room = false;
     }
 
-    /// Takes out who has waited longest for the end of this session.
+    /// Removes the oldest pending close request of this session.
     fn take_asker(&mut self, session: SessionId) -> Option<Asker> {
         let askers = self.askers.get_mut(&session)?;
         let asker = askers.pop_front();
@@ -75,7 +75,7 @@ impl Endings {
 }
 
 impl Replica {
-    /// Ends sessions whose time is up.
+    /// Closes sessions that have timed out.
     pub(super) fn expire(&mut self, now: Now) {
         if now.instant >= self.expires_from {
             self.endings.due = now.instant;
@@ -84,22 +84,21 @@ impl Replica {
         self.continue_endings(now);
     }
 
-    /// The next session whose time is up.
     fn next_expired(&mut self) -> Option<SessionId> {
-        // Without room for even one end, sessions live on until there is some.
+        // Sessions stay alive until the log has space to close at least one.
         if !self.room_for(self.pipeline.create_len_bound(), 0) {
             return None;
         }
         loop {
             let session = self.pipeline.sessions_mut().expire_next(self.endings.due)?;
-            // The end that a former leader began may have been asked for already.
+            // A session that a former leader partly closed may already be queued by a close request.
             if !self.pipeline.sessions().is_ending(session) || !self.endings.line.contains(&session) {
                 return Some(session);
             }
         }
     }
 
-    /// Puts a session into the line whose client asks for its end, if that takes several transactions. Whether it did.
+    /// Queues a close request if it needs several transactions. Returns whether it was queued.
     pub(super) fn defer_end(&mut self, session: SessionId, asker: Asker) -> bool {
         let is_known = self.pipeline.sessions().timeout_ms(session).is_some();
         let is_long = self.pipeline.sessions().is_ending(session) || self.pipeline.is_long_end(session);
@@ -114,12 +113,13 @@ impl Replica {
         true
     }
 
-    /// Whether long ends take several transactions at present. A full log has room for one record at most.
+    /// Whether a large close may currently be split into several transactions. A full log has space for at most one
+    /// record.
     fn takes_steps(&mut self) -> bool {
         !self.log_full && self.may_end_in_steps()
     }
 
-    /// The next turn of the line, if the last one is published.
+    /// Runs the next turn, if the transactions of the previous one are published.
     pub(super) fn continue_endings(&mut self, now: Now) {
         if self.endings.waits_for_room || self.endings.last > self.published {
             return;
@@ -127,12 +127,12 @@ impl Replica {
         let mut left = self.pipeline.options().ending_step.max(1);
         let mut in_line = self.endings.line.len();
         while left > 0 {
-            // Each of the line has one turn, and then those whose time is up.
+            // Each queued session gets one step. Newly expired sessions come after them.
             let next = if in_line > 0 { self.endings.line.pop_front() } else { self.next_expired() };
             in_line = in_line.saturating_sub(1);
             let Some(session) = next else { return };
             if !self.may_decide(now) {
-                // What becomes of it is for the next leader to say.
+                // The next leader handles this session.
                 return;
             }
             let len = if self.takes_steps() {
@@ -151,7 +151,7 @@ impl Replica {
         }
     }
 
-    /// Makes one transaction for the end of a session, or none if there is nothing left to do.
+    /// Creates the next transaction for closing a session, if one is needed.
     fn continue_end(&mut self, now: Now, session: SessionId) {
         let sessions = self.pipeline.sessions();
         let (is_there, has_begun) = (sessions.timeout_ms(session).is_some(), sessions.is_ending(session));
@@ -166,7 +166,7 @@ impl Replica {
         } else {
             let asker = self.endings.take_asker(session);
             let cxid = match asker {
-                // It waits for a transaction, even if the session is over.
+                // The learner waits for a transaction even if the session is already closed.
                 Some(Asker::Learner(cxid)) => Some(cxid),
                 Some(Asker::Client(_, xid)) => is_there.then_some(xid.0),
                 None => is_there.then_some(0),
@@ -186,8 +186,8 @@ impl Replica {
         self.close_left(session);
     }
 
-    /// Makes a transaction for the end of a session. The connection that it lived on is closed, but for that of the client that waits
-    /// for the end.
+    /// Creates a closing transaction with `make`. Closes the session's connection unless it is `client`, which still
+    /// waits for its response.
     fn decide_end(&mut self, client: Option<ConnectionId>, make: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> Done) {
         let frame_start = self.open.frames.len();
         let mut sink = Sink { log: &mut self.record, reply: &mut self.open.frames, changes: &mut self.open.changes };

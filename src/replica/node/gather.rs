@@ -1,17 +1,17 @@
-//! Whether a batch waits a moment for those who were just answered.
+//! Adaptive group commit: briefly delays a batch when clients are likely to write again.
 //!
-//! Clients that write one thing after another fall into two groups which take turns: while one group's batch is on its way the other's
-//! writes collect, and each client waits for two syncs, the others' and its own. If those who were just answered come back sooner than a
-//! sync takes, it is faster to wait for them: one sync serves all, and the device does half as much.
+//! Clients that write sequentially split into two alternating groups. One group's writes collect while the other's
+//! batch is in flight, so each client waits for two disk syncs. If the clients just answered write again in less time
+//! than a sync takes, waiting for them is faster. One sync then serves all, and the device does half the work.
 //!
-//! So the next batch is held until it has as many records as wait now and were just answered together, but for no longer than most of the
-//! time that the batch before took: whoever waits as long as a sync takes gains nothing. That they come back is a guess. Where it fails
-//! (clients that think, a fixed rate, more requests than the cores turn round in that time) batches are held ever more seldom, down to one
-//! in [`SKIP_MAX`].
+//! So the next batch is held until it has grown by the number of records just answered. The delay is capped at 80% of
+//! the previous batch's duration, because waiting for a whole sync gains nothing. The prediction fails with think time,
+//! with a fixed request rate, or with more requests than the cores can handle in that time. Batches are then held less
+//! and less often, down to one in [`SKIP_MAX`].
 //!
-//! Nor is a batch held for many: the cores have enough to do then, and the disk works beside them.
+//! Large batches are not held: the cores are busy then, and the disk works in parallel.
 //!
-//! A leader does not do this: the way to a quorum and back is longer than its sync, and it has several batches on their way.
+//! A leader never holds batches. A quorum round trip takes longer than its sync, and it has several batches in flight.
 
 use std::time::Duration;
 
@@ -19,27 +19,26 @@ use crate::time::Instant;
 
 /// No batch is held for longer, however slow the device is.
 const HOLD_MAX: Duration = Duration::from_micros(500);
-/// The most records that a batch is held for. With 8 clients and one sync for all of them the server does as much as with two; with 100
-/// it did a tenth less.
+/// The largest batch size worth waiting for. With 8 clients, one shared sync gave the same throughput as two. With 100
+/// it gave 10% less.
 const RECORDS_MAX: u64 = 16;
-/// The most batches that go without being held, behind guesses that failed.
+/// Maximum number of batches that skip the delay after failed predictions.
 const SKIP_MAX: u32 = 512;
-/// So many guesses in a row have to come true before the next failure counts for less. Where every other one fails, what the good ones
-/// gain is less than what the others lose: two clients, of whom one comes back a little sooner than a sync takes and one a little later,
-/// would write a fifth less.
+/// Consecutive correct predictions needed to halve the backoff. If every second prediction fails, the losses exceed the
+/// gains. Two clients, one slightly faster than a sync and one slightly slower, would lose 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
-/// See the file's page.
+/// Decides whether to delay the next batch.
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
-    /// Records of the batch that is durable now, and how long it took; until the next one is looked at.
+    /// Record count and duration of the batch that just became durable. `holds` consumes it.
     answered: Option<(u64, Duration)>,
     hold: Option<Hold>,
-    /// So many batches go without being held.
+    /// Remaining batches that skip the delay.
     skip: u32,
-    /// So many will behind the next guess that fails.
+    /// The value of `skip` after the next failed prediction.
     skip_next: u32,
-    /// Guesses that came true since one failed, or since they counted.
+    /// Correct predictions since the last failure or the last halving of the backoff.
     came_true: u32,
 }
 
@@ -48,17 +47,17 @@ pub(super) struct Gathering {
 struct Hold {
     records: u64,
     until: Instant,
-    /// Somebody's write is in it already.
+    /// Whether a write is actually being delayed.
     is_felt: bool,
 }
 
 impl Gathering {
-    /// A batch of so many records is durable, which took so long; its clients are answered now.
+    /// Records the size and duration of the batch that just became durable.
     pub(super) fn answer(&mut self, records: u64, took: Duration) {
         self.answered = Some((records, took));
     }
 
-    /// Whether the next batch, which has so many records so far, is to wait. To be asked whenever none is on its way.
+    /// Whether to delay the open batch, which has `records` so far. Call it whenever no batch is in flight.
     pub(super) fn holds(&mut self, records: u64, now: Instant) -> bool {
         if let Some((answered, took)) = self.answered.take() {
             self.hold = None;
@@ -90,12 +89,12 @@ impl Gathering {
         false
     }
 
-    /// The next batch goes on its way, whether it was to wait or not: nobody has to be woken for it.
+    /// Cancels the delay and its timer when the batch is launched.
     pub(super) fn release(&mut self) {
         self.hold = None;
     }
 
-    /// Until when the next batch waits at the most; none if it does not.
+    /// The deadline of the delayed batch, if there is one.
     pub(super) fn held_until(&self) -> Option<Instant> {
         self.hold.filter(|hold| hold.is_felt).map(|hold| hold.until)
     }
@@ -107,8 +106,8 @@ mod tests {
 
     const SYNC: Duration = Duration::from_micros(150);
 
-    /// Clients that each write again so many microseconds after their answer, for so long; how many writes were made durable, and in how
-    /// many batches.
+    /// Simulates clients that write again `turnarounds` microseconds after each response, until `end`. Returns the
+    /// numbers of durable writes and of batches.
     fn run(gathering: &mut Gathering, turnarounds: &[u64], end: Instant) -> (usize, usize) {
         let mut next_write: Vec<_> = turnarounds.iter().map(|&micros| Instant(micros)).collect();
         let (mut now, mut batches, mut written) = (Instant(0), 0, 0);
@@ -147,7 +146,7 @@ mod tests {
         }
     }
 
-    /// Whoever is held for nothing loses that time: it must not be much of what there is, whatever the clients' rhythm.
+    /// Failed predictions must cost little throughput, whatever the clients' timing.
     #[test]
     fn nobody_writes_much_less_than_without() {
         let end = Instant(2_000_000);
@@ -155,7 +154,7 @@ mod tests {
             for third in [None, Some(130), Some(170)] {
                 let turnarounds: Vec<_> = [140, other].into_iter().chain(third).collect();
                 let (with, _) = run(&mut Gathering::default(), &turnarounds, end);
-                // It never comes to a guess.
+                // Never delays a batch.
                 let mut never = Gathering { skip: u32::MAX, ..Gathering::default() };
                 let (without, _) = run(&mut never, &turnarounds, end);
                 assert!(with * 100 >= without * 97, "{turnarounds:?}: {with} writes, {without} without holding");

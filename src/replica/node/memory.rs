@@ -1,36 +1,37 @@
-//! Refuses writes that add data while memory is short, as on a full disk: otherwise an allocation fails one day, or the kernel ends the process.
+//! Refuses writes that add data while memory is low, as on a full disk. Otherwise an allocation would eventually fail,
+//! or the kernel would kill the process. Deletes, session closes and reads continue.
 //!
-//! The shell measures at its ticks, and after each [`LOOK_AFTER_BYTES`] of log, because clients can write faster than ticks come. Deletes, the
-//! ends of sessions and reads go on.
+//! The caller measures memory on each tick, and after every [`LOOK_AFTER_BYTES`] of log, because clients can write a
+//! lot between ticks.
 //!
-//! The tree keeps the memory of deleted znodes for new ones, so the process does not get smaller. What was deleted since it was largest counts
-//! as free.
+//! The tree reuses the memory of deleted znodes, so the process does not shrink. Data deleted since the peak therefore
+//! counts as free.
 //!
-//! A learner cannot refuse what its leader has decided. It leaves the ensemble for a while when there is hardly any of the reserve left
-//! ([`LEAVE_PART`]). The others go on without it.
+//! A learner cannot reject committed writes. It leaves the ensemble for a while when the reserve is almost used up
+//! ([`LEAVE_PART`]). The others continue without it.
 
 use super::Replica;
 use crate::replica::event::Now;
 
-/// This part of the memory stays free, for answers, batches and snapshots.
+/// 1/N of the memory is reserved for responses, batches and snapshots.
 const RESERVE_PART: u64 = 4;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// Memory is no longer short when this part of the reserve is free beside it.
+/// Writes resume when the reserve plus 1/N of it is free.
 const RESUME_PART: u64 = 4;
-/// A learner leaves when less than this part of the reserve is free.
+/// A learner leaves when less than 1/N of the reserve is free.
 const LEAVE_PART: u64 = 8;
-/// Memory of a znode beside its path and data, about.
+/// Approximate memory per znode, excluding path and data.
 const ZNODE_BYTES: u64 = 160;
-/// So much log may be written between two looks at the memory.
+/// Maximum bytes logged between two memory measurements.
 const LOOK_AFTER_BYTES: u64 = 16 << 20;
 
-/// What the replica knows of the process's memory.
+/// Tracks the process's memory use.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     is_short: bool,
-    /// The most that was in use, and the most that the tree held.
+    /// Peak bytes used by the process and by the tree.
     peak: (u64, u64),
-    /// What the log was given at the last look.
+    /// `Replica::log_given` at the last measurement.
     log_given: u64,
 }
 
@@ -45,7 +46,7 @@ impl Memory {
 }
 
 impl Replica {
-    /// Whether so much was written since the last look that [`Self::measured_memory`] is due before the next tick.
+    /// Whether enough was logged that [`Self::measured_memory`] should be called before the next tick.
     pub fn wants_memory_measured(&self) -> bool {
         self.log_given.abs_diff(self.memory.log_given) >= LOOK_AFTER_BYTES
     }

@@ -1,4 +1,4 @@
-//! The replica: takes what shards and the log core tell it, one event at a time, and says what has to be done about it.
+//! The replica's state and event dispatch. It handles one event at a time and queues the resulting actions.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,36 +24,35 @@ use crate::tree::Version;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 
-/// Questions that may wait for answers at once; the oldest is forgotten beyond it (its connection times out).
+/// Maximum pending queries. Above it the oldest is dropped, and its connection times out.
 const ASKS_MAX: usize = 4096;
 
-/// Log room that only the begin and the end of sessions may use, so that on a full disk clients can still come and read.
+/// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// A log that has no room for such a record besides the reserve is full.
+/// The log counts as full if a record of this length does not fit outside the reserve.
 const SMALL_RECORD_LEN: usize = 4096;
 
-/// What a log has to have room for, whatever its segments hold, besides its longest record: without it that record could wait for
-/// ever, and everything behind it.
+/// Space that the log must offer in addition to its longest record, whatever its segment size. Otherwise that record,
+/// and all after it, could wait forever.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
-/// A batch that has grown to this many bytes of log waits in line behind the one that is on its way, and the next begins.
+/// A batch of this many log bytes is launched even if another is in flight.
 const BATCH_COST_MAX: u64 = 4 << 20;
 
-/// Batches of a leader that may be on their way to a quorum at once; what comes then makes up the next, longer one.
+/// Maximum batches that a leader has in flight. Further writes collect in the next, larger batch.
 const BATCHES_PROPOSED_MAX: usize = 4;
 
-/// A batch that is on its way to the disk, or waits for one that is.
+/// A batch that is launched but not yet published.
 struct InFlight {
-    /// Its last record; `None` if it has none and only had to keep its place.
+    /// The batch's last zxid. `None` once it is committed, or if it has no records and only keeps responses in order.
     last: Option<Zxid>,
     segments: Vec<Segment>,
-    /// `sync` requests in it of which a leader does not know yet whether it still led behind them.
+    /// Number of `sync` requests that wait for a quorum to confirm the leader.
     unconfirmed_syncs: u32,
     /// The answer to a reconfiguration is in it, and the configuration is not saved yet.
     awaits_configuration: bool,
     snapshot_sessions: Option<Vec<(SessionId, i32)>>,
-    /// When it went on its way.
     launched: Instant,
     /// When its records were made.
     made: Moments,
@@ -66,43 +65,44 @@ struct Asked {
     parts: Vec<Part>,
 }
 
-/// One server. See the module's page.
+/// The state machine of one server. See the `replica` module documentation.
 pub struct Replica {
     options: Options,
-    /// The time of the event at hand.
+    /// The time of the current event.
     now: Now,
-    /// What it is and keeps as a member of an ensemble; `None` of a server that stands alone.
+    /// `None` on a standalone server.
     ensemble: Option<Box<Ensemble>>,
     pipeline: Pipeline,
     open: OpenBatch,
     in_flight: VecDeque<InFlight>,
     gathering: Gathering,
-    /// When the records of a leader were made that its own log does not have yet, by batch: a quorum may have them before.
+    /// On a leader: creation times of records that are not yet durable locally, per batch. A quorum may commit them
+    /// first.
     unlogged: VecDeque<(Zxid, Moments)>,
     /// A snapshot that waits for the log to be durable through its version.
     snapshot_waiting: Option<(Version, SessionList)>,
     /// The newest zxid that clients may know of.
     published: Zxid,
-    /// The version that holds it.
+    /// The tree version at `published`.
     published_version: Version,
     actions: VecDeque<Action>,
 
-    /// What waits for room in the log.
+    /// Requests that wait for log space.
     stalled: StalledLines,
-    /// Sessions that end.
+    /// Sessions being closed.
     endings: Endings,
-    /// When time was last told to pass, and before when nobody expires: see [`Replica::expire`].
+    /// The time of the last tick, and the time before which no session expires; see [`Replica::expire`].
     ticked: Instant,
     expires_from: Instant,
-    /// What the log takes for certain, and what it was given, as sums of costs since the start.
+    /// The space that the log guarantees and the space used, both as total batch cost since the start.
     log_admit_through: u64,
     log_given: u64,
-    /// The log has no room beyond that until further notice.
+    /// The log currently cannot grow beyond `log_admit_through`.
     log_full: bool,
-    /// So little of it is left that writes are refused. Holds until the log has room again.
+    /// Writes are being refused for lack of space. Stays set until the log can grow again.
     is_out_of_room: bool,
     memory: Memory,
-    /// The record that the pipeline writes at present; empty in between.
+    /// Scratch buffer for the record that the pipeline is producing. Empty between records.
     record: Vec<u8>,
 
     /// By shard and slot: the number of the segment that holds the connection's newest write.
@@ -117,7 +117,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A server whose state recovery has brought back into `pipeline`; shards begin with [`Replica::published_version`].
+    /// Creates a standalone server from the recovered `pipeline`. Shards start with [`Replica::published_version`].
     pub fn new(options: Options, mut pipeline: Pipeline, now: Now) -> Self {
         assert!(options.shards > 0 && options.shards <= 256, "a server has 1 to 256 shards, not {}", options.shards);
         let version = pipeline.cut();
@@ -160,7 +160,7 @@ impl Replica {
         &self.published_version
     }
 
-    /// What happened; afterwards the actions have to be fetched.
+    /// Handles one event. The caller must then poll the actions.
     pub fn handle(&mut self, now: Now, event: Event) {
         self.time_passed(now);
         match event {
@@ -196,8 +196,8 @@ impl Replica {
         self.drive(now);
     }
 
-    /// Sends the open batch on its way if it need not wait for others. To be called when all events at hand are handled: what
-    /// came together is then committed together.
+    /// Launches the open batch unless it has to wait. Call it after handling all available events, so that writes that
+    /// arrived together are committed together.
     pub fn settle(&mut self, now: Now) {
         self.time_passed(now);
         self.continue_endings(now);
@@ -213,13 +213,13 @@ impl Replica {
         self.flush_learner(now);
     }
 
-    /// When it has to be ticked at the latest, if sooner than usual.
+    /// The deadline for the next tick, in addition to the periodic ones.
     pub fn next_timer(&self) -> Option<Instant> {
         self.timer_of_ensemble().into_iter().chain(self.gathering.held_until()).min()
     }
 
-    /// One that stands alone has one batch on its way: the next collects meanwhile, and may wait for more (`gather`). A leader has more, because the way to a
-    /// quorum is longer than a sync.
+    /// A standalone server has one batch in flight while the next collects writes (see `gather`). A leader has more,
+    /// because reaching a quorum takes longer than a disk sync.
     fn batches_in_flight_max(&self) -> usize {
         if self.ensemble.is_some() { BATCHES_PROPOSED_MAX } else { 1 }
     }

@@ -1,4 +1,4 @@
-//! What shards ask for, on a server that decides itself: alone, or leading.
+//! Dispatches requests from the shards, and processes them on a standalone server or a leader.
 
 use super::*;
 use crate::pipeline::{Created, ReadOnlyReopened, Upgrade};
@@ -6,7 +6,6 @@ use crate::replica::event::LinkId;
 use crate::session::{Owner, SessionError};
 use crate::storage::log::format::{RECORD_HEADER_LEN, batch_cost};
 
-/// What a client asks for, as the pipeline takes it.
 fn request_of<'a>(bodies: &'a [u8], write: &'a Write) -> Request<'a> {
     Request {
         session: write.session,
@@ -22,7 +21,7 @@ impl Replica {
     pub(super) fn handle_shard(&mut self, now: Now, batch: ShardBatch) {
         let bodies = Arc::new(batch.bodies);
         for item in batch.items {
-            // Signs of life and questions overtake what waits: sessions must not expire because the disk is slow.
+            // Touches and queries bypass the queue: sessions must not expire because the disk is slow.
             let overtakes = !item.is_logged_in_order();
             if overtakes || (!self.stalled.holds_up(Origin::Shards) && self.has_room_for(&bodies, &item)) {
                 self.handle_item(now, &bodies, item);
@@ -32,8 +31,8 @@ impl Replica {
         }
     }
 
-    /// Whether the item may be handled now. Those that write nothing always may; those that write wait while the log
-    /// prepares room, and are handled (and refused) when the disk is full.
+    /// Whether the item can be handled now. Items that write nothing always can. Writes wait while the log allocates
+    /// space. On a full disk they are handled at once, and refused if they do not fit.
     pub(super) fn has_room_for(&self, bodies: &[u8], item: &ShardItem) -> bool {
         if !self.is_deciding() {
             return true;
@@ -45,7 +44,8 @@ impl Replica {
         }
     }
 
-    /// Whether the log takes all that can come of this request, and its reserve stays untouched.
+    /// Whether all records that this request can produce fit in the log. Only session creation and close may use the
+    /// reserve.
     pub(super) fn has_room_for_write(&self, request: &Request<'_>) -> bool {
         if request.op == OpCode::SYNC {
             return true;
@@ -53,7 +53,7 @@ impl Replica {
         let is_of_session = matches!(request.op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION);
         let reserve = if is_of_session { 0 } else { SESSION_RESERVE_BYTES };
         let upgrade = self.pipeline.create_len_bound() + RECORD_HEADER_LEN;
-        // Nearly always there is room for the longest record of all, and how long this one will be need not be known.
+        // Fast path: if the longest possible record fits, there is no need to compute this one's length.
         if self.room_for(self.pipeline.record_len_max() + upgrade, reserve) {
             return true;
         }
@@ -63,16 +63,17 @@ impl Replica {
         self.room_for(self.pipeline.record_len_bound(request) + upgrade, reserve)
     }
 
-    /// Whether the log takes one more record of this length for certain, and so many bytes besides.
+    /// Whether the log guarantees space for a record of this length plus `reserve` bytes.
     pub(super) fn room_for(&self, record_len: usize, reserve: u64) -> bool {
         let (open, records_len) = (&self.open.log, RECORD_HEADER_LEN + record_len);
-        // A batch that is long enough goes before, and the record begins the next.
+        // A full batch is launched first, so the record starts a new one.
         let is_launched = open.cost() >= BATCH_COST_MAX;
         let cost = if is_launched { open.cost() + batch_cost(records_len) } else { open.cost_with(records_len) };
         self.log_given + cost + reserve <= self.log_admit_through
     }
 
-    /// Whether records may be made now. Makes room in the open batch, and lays a leader's office down whose epoch has no zxids left.
+    /// Whether this server may create transactions now. As side effects, steps down if the epoch has no zxids left, and
+    /// launches the open batch if it is full.
     pub(super) fn may_decide(&mut self, now: Now) -> bool {
         if self.pipeline.is_epoch_full() {
             self.stand_down(now, "zxid counter exhausted, a new epoch is needed");
@@ -93,7 +94,7 @@ impl Replica {
                 } else if !self.may_decide(now) && !self.is_forwarding() {
                     self.turn_away(connect.connection);
                 } else if connect.last_zxid_seen > self.published.max(epoch_start) {
-                    // The client has seen what this server has not: with us it would go back in time.
+                    // The client has seen a later zxid, and would read older state here.
                     self.open.reply(connect.connection, ReplyKind::Close);
                 } else {
                     self.taken(connect.handed);
@@ -124,15 +125,15 @@ impl Replica {
         }
     }
 
-    /// A client sent something. If its session has ended or lives on another connection, this connection is closed: its client believes
-    /// that it still has its ephemerals.
+    /// Touches the session. Closes the connection if the session has ended or moved, because the client believes that
+    /// it still has its ephemerals.
     fn hear(&mut self, connection: ConnectionId, session: SessionId, at: Instant) {
         let touched = self.pipeline.touch(session, connection.owner(), at);
         let is_serving = self.is_deciding() || self.is_forwarding() || self.is_read_only();
         match touched {
             Err(SessionError::Moved) => self.leave(connection),
-            // The answer to its `closeSession` may still wait for the disk, or, if the session was a learner's own, for the leader's answers
-            // to the requests before.
+            // Do not close before the `closeSession` response. It may wait for the disk or, for a learner's local
+            // session, for the leader's responses to earlier requests.
             Err(SessionError::Unknown | SessionError::Closing)
                 if is_serving && !self.owes_answers(session) && !self.endings.owes(session, connection) =>
             {
@@ -142,7 +143,7 @@ impl Replica {
         }
     }
 
-    /// A client that is content with reading has come while there is no leader.
+    /// Handles a client's handshake in read-only mode.
     fn connect_read_only(&mut self, now: Now, connect: &Connect) {
         let (connection, owner) = (connect.connection, connect.connection.owner());
         if connect.last_zxid_seen > self.published {
@@ -162,7 +163,7 @@ impl Replica {
         }
     }
 
-    /// What changes something is refused while there is no leader, but for the end of a session of this server's own.
+    /// Rejects a write in read-only mode. Only closing a local session is allowed.
     fn refuse_write(&mut self, bodies: &[u8], write: &Write) {
         let request = request_of(bodies, write);
         let frame_start = self.open.frames.len();
@@ -170,7 +171,7 @@ impl Replica {
         self.finish(write.connection, done, frame_start);
     }
 
-    /// Closes a connection whose request came when nobody could take it any more.
+    /// Closes a connection whose requests can no longer be accepted.
     pub(super) fn turn_away(&mut self, connection: ConnectionId) {
         self.actions.push_back(Action::ToShard(usize::from(connection.shard), ToShard::Displaced(connection)));
     }
@@ -209,7 +210,7 @@ impl Replica {
             return;
         };
         if self.ensemble.is_none() {
-            // The client may receive another password than the state says.
+            // Update the key first, or the client's password may not match the key state in the tree.
             self.keep_key(now);
         }
         let reopened = self.pipeline.reopen_session(
@@ -222,7 +223,7 @@ impl Replica {
         self.answer_reopened(connection, connect.session, reopened);
     }
 
-    /// Tells a client whether it has its session back, and closes the connection that the session lived on before.
+    /// Tells a client whether its session was resumed, and closes the session's previous connection.
     pub(super) fn answer_reopened(&mut self, connection: ConnectionId, session: SessionId, reopened: Reopened) {
         match reopened {
             Reopened::Refused => self.open.reply(connection, ReplyKind::Refused),
@@ -234,20 +235,20 @@ impl Replica {
                     Some((_, Some(link))) => self.leave_learner(LinkId(link), session),
                     Some((connection, None)) => self.turn_away(ConnectionId::of(connection)),
                 }
-                // It may have changed since the client received it.
+                // The password may have changed since the client received it.
                 let password = self.pipeline.password_of(session);
                 self.open.reply(connection, ReplyKind::Opened { session, timeout_ms, password });
             }
         }
     }
 
-    /// The session of this connection lives on another server now.
+    /// Tells the shard that this connection's session has moved to another server.
     pub(super) fn leave(&mut self, connection: ConnectionId) {
         self.actions.push_back(Action::ToShard(usize::from(connection.shard), ToShard::Left(connection)));
     }
 
-    /// Closes the connection that an ended session lived on, after what it is owed. If that is a learner's, the learner closes it when
-    /// it applies the end. `answered` has had its last answer.
+    /// Closes an ended session's connection after its pending responses. A learner closes its own connections when it
+    /// applies the transaction. Skips `answered`, which already has its last response.
     pub(super) fn close_ended(&mut self, owner: Option<Owner>, answered: Option<ConnectionId>) {
         let connection = owner.filter(|owner| owner.as_learner().is_none()).map(ConnectionId::of);
         if let Some(connection) = connection.filter(|connection| Some(*connection) != answered) {
@@ -258,7 +259,7 @@ impl Replica {
     pub(super) fn handle_write(&mut self, now: Now, bodies: &[u8], write: &Write) {
         let connection = write.connection;
         if self.endings.owes(write.session, connection) {
-            // Nothing is answered behind the end of a session.
+            // Requests after `closeSession` get no response.
             return;
         }
         if write.after_read && self.last_segment_of(connection) == Some(self.segment_number) {
@@ -294,7 +295,7 @@ impl Replica {
                 let done = self.pipeline.upgrade(now.wall, now.instant, write.session, &mut sink);
                 self.booked(done.zxid);
                 if self.pipeline.is_epoch_full() {
-                    // The connection is closed with the office.
+                    // Stepping down closes the connection.
                     self.may_decide(now);
                     return;
                 }
@@ -314,7 +315,7 @@ impl Replica {
         self.launch_reconfiguration(now);
     }
 
-    /// Books what the pipeline did with a request: its record, and its answer.
+    /// Adds a processed request's record and response to the open batch.
     pub(super) fn finish(&mut self, connection: ConnectionId, done: Done, frame_start: usize) {
         if done.logged {
             self.booked(done.zxid);
@@ -375,7 +376,7 @@ impl Replica {
         self.note_full_disk(now, self.is_out_of_room);
     }
 
-    /// A write finds no room on a full disk, or the next one will not.
+    /// Records that the disk is full and that this write, or the next, does not fit.
     fn note_out_of_room(&mut self, now: Now) {
         if !std::mem::replace(&mut self.is_out_of_room, true) {
             tracing::error!("the disk is full: writes are refused until space is freed, reads continue");

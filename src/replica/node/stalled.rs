@@ -1,9 +1,9 @@
-//! What waits for room in the log: a line for each *origin*, which is one learner's link, or this server's own shards.
+//! Requests that wait for log space, ordered per *origin*: one learner's link, or this server's shards.
 //!
-//! Within an origin nothing overtakes: an Apache learner takes what comes back in the order in which it sent it
-//! (`CommitProcessor`), and a client expects its own order. Between origins there is no order to keep, so a learner's client that
-//! waits on a full disk holds up neither other learners nor the leader's own clients. A session that moves from one origin to
-//! another is the exception: what it has left behind is marked, and refused when its turn comes ([`StalledLines::moved`]).
+//! Requests of one origin keep their order, because clients and Apache's learners (`CommitProcessor`) expect responses
+//! in request order. Different origins need no order. So a forwarded request that waits on a full disk blocks neither
+//! other learners nor the leader's own clients. The exception is a session that moves between origins: its old requests
+//! are marked, and rejected when their turn comes ([`StalledLines::moved`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use crate::replica::event::LinkId;
 use crate::replica::message::ShardItem;
 use crate::session::Owner;
 
-/// Bytes of learners' clients' requests that may wait. The learner that brings more is cut off, and its clients ask again elsewhere or
-/// later. What this server's own clients may have under way is bounded by the shards.
+/// Maximum bytes of waiting forwarded requests. A learner that exceeds it is disconnected, and its clients retry. The
+/// shards limit the requests of local clients.
 const FORWARDED_BYTES_MAX: usize = 64 << 20;
 
-/// Something that waits.
+/// A request that waits for log space.
 pub(super) enum Stalled {
-    /// Of a shard, with the bodies of its batch.
+    /// From a shard, with the bodies of its batch.
     Item(Arc<Vec<u8>>, ShardItem),
-    /// Of a learner's client.
+    /// From a learner's client.
     Forwarded(LinkId, LearnerRequest),
 }
 
-/// Where it comes from.
+/// The source of a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Origin {
     Shards,
@@ -41,7 +41,7 @@ impl Stalled {
         }
     }
 
-    /// What it counts against the bound.
+    /// Bytes counted against `FORWARDED_BYTES_MAX`.
     fn forwarded_len(&self) -> usize {
         match self {
             Self::Item(..) => 0,
@@ -50,12 +50,12 @@ impl Stalled {
     }
 }
 
-/// All that wait, in the order in which they came.
+/// All waiting requests, in arrival order.
 #[derive(Default)]
 pub(super) struct StalledLines {
     items: VecDeque<Stalled>,
     forwarded_bytes: usize,
-    /// How many wait of each origin; none of those of which none waits.
+    /// Number of waiting requests per origin. Has no zero entries.
     origins: BTreeMap<Origin, usize>,
 }
 
@@ -64,19 +64,18 @@ impl StalledLines {
         self.items.is_empty()
     }
 
-    /// Whether something of this origin waits, and whatever comes from there has to wait behind it.
+    /// Whether this origin has waiting requests, so that new ones must queue too.
     pub(super) fn holds_up(&self, origin: Origin) -> bool {
         self.origins.contains_key(&origin)
     }
 
-    /// One more.
     pub(super) fn push(&mut self, stalled: Stalled) {
         self.forwarded_bytes += stalled.forwarded_len();
         *self.origins.entry(stalled.origin()).or_default() += 1;
         self.items.push_back(stalled);
     }
 
-    /// Whether learners have brought more than may wait.
+    /// Whether the forwarded requests exceed their limit.
     pub(super) fn is_too_much(&self) -> bool {
         self.forwarded_bytes > FORWARDED_BYTES_MAX
     }
@@ -101,7 +100,7 @@ impl StalledLines {
         }
     }
 
-    /// Nobody waits for the answers to what this learner has forwarded.
+    /// Drops the requests of a disconnected learner.
     pub(super) fn forget_link(&mut self, link: LinkId) {
         let origin = Origin::Learner(link);
         if !self.holds_up(origin) {
@@ -116,8 +115,8 @@ impl StalledLines {
         }
     }
 
-    /// The session belongs to `owner` from now on: what it had asked for elsewhere came too late, even if it comes back there while
-    /// that waits.
+    /// Marks the session's requests from owners other than `owner` as moved. They fail even if the session moves back
+    /// while they wait.
     pub(super) fn moved(&mut self, session: SessionId, owner: Owner) {
         for stalled in &mut self.items {
             if let Stalled::Forwarded(_, request) = stalled

@@ -1,4 +1,4 @@
-//! What happens without a client asking for it, and what operators ask.
+//! Periodic maintenance, and the queries behind four-letter commands.
 
 use super::*;
 
@@ -7,8 +7,8 @@ impl Replica {
         let paused = now.instant.since(std::mem::replace(&mut self.ticked, now.instant));
         let tick = self.pipeline.sessions().tick();
         if paused > tick {
-            // A leader has heard nothing of its learners' clients for so long: they are told with the answers to its pings, the
-            // first of which goes out only now.
+            // After a pause, delay expiry by a tick. Learners report client activity in ping responses, and the leader
+            // only now resumes pinging.
             self.expires_from = now.instant + tick;
         }
         self.tick_ensemble(now);
@@ -32,7 +32,7 @@ impl Replica {
         }
         self.containers_checked = now.instant;
         let mut candidates = self.pipeline.container_candidates(now.wall);
-        // The limit is by the minute, and a check is an interval's share of it.
+        // Scale the per-minute limit to the check interval.
         let share =
             u64::from(self.options.containers_per_minute_max) * self.options.container_check_interval_ms / 60_000;
         candidates.truncate(usize::try_from(share.max(1)).unwrap_or(usize::MAX));
@@ -52,7 +52,7 @@ impl Replica {
         }
     }
 
-    /// A snapshot of this many bytes was written: the next one is due in proportion to it.
+    /// Records the size of the last snapshot in bytes. The log may grow in proportion to it before the next snapshot.
     pub fn note_snapshot_len(&mut self, len: u64) {
         self.trigger.written(len);
     }

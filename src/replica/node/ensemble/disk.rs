@@ -1,5 +1,5 @@
-//! What a member asks of its storage beside appending: epochs, a shorter log, another state. Asked for in order, answered in order,
-//! and only then believed.
+//! A member's storage operations other than appends: saving epochs, truncating the log and installing snapshots. They
+//! complete in request order, and the member relies on one only after it completes.
 
 use super::{Ensemble, Role, StorageWork};
 use crate::ids::Zxid;
@@ -10,7 +10,7 @@ use crate::storage::epochs::{EpochChange, Epochs};
 use crate::tree::Version;
 
 impl Ensemble {
-    /// What is saved when the storage has done all that it was asked for.
+    /// The epochs after all pending saves complete.
     pub(super) fn epochs_to_be(&self) -> Epochs {
         let asked = self.storage.iter().rev().find_map(|work| match work {
             StorageWork::Save { epochs, .. } => Some(*epochs),
@@ -42,9 +42,8 @@ impl Replica {
         self.actions.push_back(Action::Truncate(to));
     }
 
-    /// The whole state of the leader has come in: it takes the place of this server's in memory at once, and on the disk when
-    /// [`Action::Install`] is done. Until then it counts for nothing: a server that stops in between has its old one.
-    /// `is_foreign`: it has nothing of what is here.
+    /// Installs the leader's snapshot: in memory at once, and on disk when [`Action::Install`] completes. A server that
+    /// stops in between recovers its old state. `is_foreign` means that the snapshot contains none of the local data.
     pub(super) fn install(&mut self, now: Now, zxid: Zxid, state: Reloaded, is_foreign: bool) {
         let version = self.replace_state(now, zxid, state, true);
         self.pipeline.begin_fuzzy();
@@ -57,14 +56,14 @@ impl Replica {
         self.actions.push_back(Action::Install { version, sessions, is_foreign });
     }
 
-    /// A snapshot that was under way is given up by the storage without a word when it cuts or replaces.
+    /// The storage silently cancels a running snapshot when it truncates or installs.
     fn forget_snapshot(&mut self) {
         self.snapshot_waiting = None;
         self.snapshot_running = false;
     }
 
-    /// `/zookeeper/config` tells the configuration that holds here, as on every member of Apache's (`initConfigInZKDatabase`). What a
-    /// transaction has put there stays as that left it.
+    /// Writes the active configuration to `/zookeeper/config`, as Apache does (`initConfigInZKDatabase`). Leaves the
+    /// znode unchanged if a transaction has already written the same text.
     pub(super) fn show_config(&mut self, now: Now) {
         let ensemble = self.ensemble.as_deref().expect("only members have a configuration to show");
         let (text, version) = (ensemble.options.membership.to_text(), ensemble.options.membership.version);
@@ -74,8 +73,8 @@ impl Replica {
         }
     }
 
-    /// Returns the state as it is to be saved: with the configuration that the last reconfiguration has left in it, although it may not hold yet. If
-    /// this server cannot save its configurations, its next start finds it there.
+    /// Returns the version to save. It keeps the configuration written by the last reconfiguration, even if that is not
+    /// active yet. If this server cannot save its configuration files, it finds the configuration there on restart.
     fn replace_state(&mut self, now: Now, zxid: Zxid, state: Reloaded, is_leaders: bool) -> Version {
         self.pipeline.install(state.tree, state.sessions, zxid, now.instant);
         let received = self.pipeline.cut();
@@ -92,13 +91,13 @@ impl Replica {
         received
     }
 
-    /// What the storage was asked for before everything else that it has not answered.
+    /// Removes the oldest pending storage operation.
     fn take_work(&mut self) -> StorageWork {
         let ensemble = self.ensemble.as_deref_mut().expect("only members ask the storage for more than appending");
         ensemble.storage.pop_front().expect("the storage answers what it was asked for")
     }
 
-    /// Whether the role that asked for something is the present one.
+    /// Whether the server is still in the role that requested an operation.
     fn is_present(&self, role: u64) -> bool {
         self.ensemble.as_deref().is_some_and(|ensemble| ensemble.role_number == role && !ensemble.is_looking())
     }
@@ -146,7 +145,7 @@ impl Replica {
         let ensemble = self.ensemble.as_deref_mut().expect("it was there just now");
         ensemble.history.truncate(zxid);
         if ensemble.history.last_record() != zxid {
-            // Back from a leader's state that did not fit: the log goes on where that one's history does not.
+            // After a failed snapshot installation, the history belongs to that snapshot and does not match the log.
             ensemble.history.reset(zxid);
         }
         if is_present && let Role::Following(following) = &mut ensemble.role {
@@ -177,21 +176,22 @@ impl Replica {
         }
     }
 
-    /// The leader's state is in memory and cannot get to the disk: back to what the disk has.
+    /// The leader's snapshot is in memory but could not be saved, so reload the state from disk.
     pub(in crate::replica) fn handle_install_failed(&mut self, now: Now, zxid: Zxid) {
         let StorageWork::Install { role, zxid: asked } = self.take_work() else {
             panic!("unexpected InstallFailed from the storage")
         };
         assert_eq!(asked, zxid, "the storage reported a failure for the wrong snapshot");
         if self.is_present(role) {
-            // Those that elect each other with its vote would wait for it in vain, one after the other (seed 757670).
+            // Otherwise one leader after another would win with this server's vote and time out waiting for it (seed
+            // 757670 of the simulator).
             self.abstain(now);
             self.stand_down(now, "no disk space for the leader's snapshot");
         }
         self.truncate(Zxid::MAX);
     }
 
-    /// The log counts what it takes, and what it was given, from the start again.
+    /// Resets the space accounting, because the log restarts its counters.
     fn room_begins_anew(&mut self) {
         self.log_given = 0;
         self.log_admit_through = 0;

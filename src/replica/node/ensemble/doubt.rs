@@ -17,20 +17,20 @@ use crate::storage::epochs::EpochChange;
 /// Ticks after which a member that does not vote logs which answers it is waiting for.
 const WAIT_TICKS: u32 = 5;
 
-/// Whether the vote for this leader shows that there are data: of an ensemble, or of a server that stood alone and was joined by others.
+/// Whether the leader's vote shows existing data, from an ensemble or a formerly standalone server.
 fn has_past(vote: &Vote) -> bool {
     vote.peer_epoch > 0 || vote.zxid > Zxid::ZERO
 }
 
 impl Ensemble {
-    /// Whether no election may count it.
+    /// Whether this member may have lost acknowledged writes, so that its vote must not count.
     pub(super) fn is_in_doubt(&self) -> bool {
-        // An epoch may have been promised to a leader that came to nothing.
+        // Ignore acceptedEpoch: it may have been promised to a leader that was never established.
         let is_empty = self.epochs.current == Epoch(0) && self.log_end == Zxid::ZERO;
         !self.options.is_new && (self.epochs.in_doubt || is_empty)
     }
 
-    /// Begins to look for a leader, with a vote if it has one.
+    /// Starts an election. A member in doubt listens before it votes.
     pub(super) fn look(&mut self, now: Now, current: Epoch) {
         self.has_told_wait = false;
         if self.is_in_doubt() && !self.has_refused() {
@@ -41,7 +41,7 @@ impl Ensemble {
         }
     }
 
-    /// Whether a leader may win its epoch with this member's history.
+    /// Whether this member counts towards the quorum that establishes the leader's epoch.
     pub(super) fn is_counted_by(&self, outcome: &Outcome) -> bool {
         !self.is_in_doubt() || outcome.supporters.contains(&self.options.my_id)
     }
@@ -73,8 +73,8 @@ impl Replica {
         }
     }
 
-    /// A member without data saves what it has heard of the ensemble's. Otherwise it would forget that with a restart, and could elect another
-    /// one without data while those that have them are away (seed 101098).
+    /// Saves the mark when a member without data learns that the ensemble has data. Otherwise, after a restart, it
+    /// could elect another empty member while those with data are down (seed 101098 of the simulator).
     pub(super) fn note_history_of_others(&mut self) {
         let Some(ensemble) = self.ensemble.as_deref() else { return };
         if ensemble.election.has_heard_history() && !ensemble.epochs_to_be().in_doubt {

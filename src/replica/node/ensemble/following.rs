@@ -1,5 +1,4 @@
-//! The server follows: the leader's records go to the log, its commits to the tree and to the clients, and the clients' writes to
-//! the leader.
+//! The learner role: logs the leader's proposals, applies and publishes its commits, and forwards client writes to it.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -33,51 +32,51 @@ use crate::wire::session_key::KeyUse;
 use crate::wire::txn::{Txn, TxnHeader};
 use crate::zab::{Learner, LearnerAction, WAITING_BYTES_MAX};
 
-/// Bytes of records that may wait for room in the log of a learner, beyond which it gives its leader up: one without a vote would
-/// not be given up for what it does not acknowledge. More than a leader sends of its history at once (64 MiB, `zab::history`): a
-/// newcomer with a slow disk would give up a leader it has just come to.
+/// Maximum bytes of records that wait for log space before the learner disconnects. The learner needs its own limit,
+/// because the leader does not drop an observer for missing ACKs. The limit exceeds the leader's in-memory history (64
+/// MiB, `zab::history`), so that a learner with a slow disk can join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The same until the log has once had everything: what came while the disk carried out a long step is handed over at once.
+/// The limit until the log has caught up once. Records queued during a long disk operation arrive all at once.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
-/// Bytes of records that wait for room in the log of a learner that has not caught up yet, at which it reads its leader slowly: behind a
-/// snapshot comes all that was written meanwhile, faster than a disk may take it.
+/// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot
+/// transfer follow it, possibly faster than the disk can log them.
 pub(super) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
 
-/// Between two reads of 256 KiB from a leader while so much waits for room: a few megabytes a second still come in, pings among them, and
-/// the end of the connection is noticed.
+/// Pause between 256 KiB reads above that backlog. A few megabytes per second still arrive, so the learner sees pings
+/// and notices a closed connection.
 pub(super) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// The same while the disk carries out a step of the synchronisation, when the leader expects nothing. What comes in is kept in memory,
-/// and the step may take minutes.
+/// Pause between reads while synchronization waits for the disk and the leader expects no response. Received data stays
+/// in memory, and the operation may take minutes.
 pub(super) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
-/// The same when half of that memory is in use. It ends with the step.
+/// Pause between reads once half of that memory is in use. It ends when the disk operation completes.
 pub(super) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
-/// What a follower or observer keeps.
+/// The state of a follower or observer.
 pub(in crate::replica) struct Following {
     pub(in crate::replica) zab: Learner,
     pub(in crate::replica) dial: DialId,
-    /// The leader is not dialled before this.
+    /// Backoff: the earliest time to connect to the leader.
     pub(super) dial_at: Option<Instant>,
     pub(in crate::replica) is_observer: bool,
     pub(in crate::replica) is_serving: bool,
-    /// Whether the log has had, while it served, everything that had come.
+    /// Whether the log backlog has been empty at least once since serving began.
     has_caught_up: bool,
     /// When the log is durable up to this zxid, the history is no longer in doubt.
     pub(super) proves_at: Option<Zxid>,
     pub(in crate::replica) since: Instant,
-    /// How it came to the leader's state, for the operator.
+    /// DIFF, TRUNC or SNAP, for the log message.
     synchronised_by: &'static str,
     reader: PacketReader,
-    /// The leader's state, while it comes in.
+    /// The snapshot being received.
     snapshot: Option<Box<SnapReader>>,
-    /// The same when it is whole, until it is installed.
+    /// The complete snapshot, until it is installed.
     received: Option<Box<SnapReader>>,
     out: Vec<u8>,
-    /// Records that are not applied yet: those that the leader has not committed.
+    /// Uncommitted proposals, not yet applied.
     pending: VecDeque<(Zxid, Bytes)>,
     /// Records for the log, at the end of the turn.
     append: BatchBuilder,
@@ -89,15 +88,15 @@ pub(in crate::replica) struct Following {
     pub(super) awaits_quorum: bool,
     /// Pings of the leader that wait until a configuration is saved.
     unanswered_pings: u32,
-    /// Clients that came back, until the leader has said whether their sessions are alive; in order for each session.
+    /// Reconnecting clients that wait for the leader to revalidate their sessions, in order per session.
     revalidating: HashMap<SessionId, VecDeque<Returning>, FixedState>,
 }
 
-/// A client that came back to its session.
+/// A client that is resuming its session.
 struct Returning {
     connection: ConnectionId,
     timeout_ms: i32,
-    /// Its password is right. Otherwise the leader checks it.
+    /// Whether this server has verified the password. If not, the leader checks it.
     is_checked: bool,
 }
 
@@ -128,14 +127,14 @@ impl Following {
         }
     }
 
-    /// Takes out what has collected for the log, and the number of its records.
+    /// Takes the batch collected for the log, with its record count.
     pub(super) fn take_unlogged(&mut self) -> Option<(Batch, u64)> {
         let records = std::mem::take(&mut self.append_len);
         // A new builder needs a buffer, and this is called after every event.
         if records == 0 { None } else { Some((std::mem::take(&mut self.append).finish()?, records)) }
     }
 
-    /// Takes out what was logged and never committed.
+    /// Takes the uncommitted proposals.
     pub(super) fn take_pending(&mut self) -> VecDeque<(Zxid, Bytes)> {
         std::mem::take(&mut self.pending)
     }
@@ -149,7 +148,7 @@ impl Replica {
         }
     }
 
-    /// Whether it serves clients on behalf of a leader elsewhere.
+    /// Whether this server is a learner that serves clients.
     pub(in crate::replica) fn is_forwarding(&self) -> bool {
         matches!(self.ensemble.as_deref(), Some(Ensemble { role: Role::Following(following), .. }) if following.is_serving)
     }
@@ -172,7 +171,7 @@ impl Replica {
         self.read_leader(now, dial);
     }
 
-    /// Takes what has come from the leader, packet by packet, or piece by piece of its state.
+    /// Processes the buffered bytes from the leader, as packets or as snapshot data.
     fn read_leader(&mut self, now: Now, dial: DialId) {
         while let Some(following) = self.following().filter(|following| following.dial == dial) {
             if let Some(snapshot) = &mut following.snapshot {
@@ -208,7 +207,7 @@ impl Replica {
         }
     }
 
-    /// Does what the learner's machine says, until it has nothing more to say.
+    /// Performs all pending actions of the ZAB learner.
     pub(super) fn drive_learner(&mut self, now: Now) {
         while let Some(Ensemble { role: Role::Following(following), held, .. }) = self.ensemble.as_deref_mut()
             && let Some(action) = following.zab.poll()
@@ -224,7 +223,8 @@ impl Replica {
                 LearnerAction::Append(zxid, record) => {
                     following.append.push(zxid, &record);
                     following.append_len += 1;
-                    // What waited for the disk comes in one turn, and the log has never room for more than two segments at once.
+                    // Split the batch: a whole backlog can arrive in one turn, and the log never offers more than two
+                    // segments of space.
                     if following.append.cost() >= BATCH_COST_MAX {
                         held.extend(following.take_unlogged());
                     }
@@ -286,12 +286,12 @@ impl Replica {
         }
     }
 
-    /// What the leader sends does not fit what is here: it is asked for its whole state, over a new connection and without an
-    /// election.
+    /// Reconnects to the same leader, without an election, to request a snapshot because its records do not match the
+    /// local history.
     ///
-    /// Who hides its history counts for nobody who has yet to win the epoch. That leader has won it, with this server's true
-    /// history if it needed that; the next one might have to win it with this server's alone (seed 452268: two members were left,
-    /// and each second attempt failed as this one hid its history, each other one as it did not).
+    /// A follower that hides its history does not count towards the quorum that establishes an epoch. This leader
+    /// already has that quorum, but a newly elected one might need this server for it. In seed 452268 of the simulator
+    /// two members were left. Attempts failed alternately because this one hid its history and because it did not.
     pub(super) fn come_back_for_the_state(&mut self, now: Now, why: &str) {
         let ensemble = self.ensemble.as_deref_mut().expect("a learner has an ensemble");
         let Role::Following(following) = &ensemble.role else { panic!("only a learner requests a snapshot") };
@@ -300,7 +300,7 @@ impl Replica {
         self.stand_down(now, &format!("{why}: requesting a snapshot"));
     }
 
-    /// The leader's state has come in whole.
+    /// Installs a completely received snapshot, unless it is invalid or must be refused.
     fn install_received(&mut self, now: Now, zxid: Zxid) {
         let following = self.following().expect("only a learner is sent a state");
         let received = following.received.take().expect("the learner installs what it has received");
@@ -316,7 +316,7 @@ impl Replica {
         }
     }
 
-    /// Everything up to this zxid is the leader's history: what of it is not applied yet is applied now.
+    /// Applies the pending records up to `through`.
     fn apply_committed(&mut self, now: Now, through: Zxid) {
         while let Some(following) = self.following()
             && let Some((zxid, record)) = following.pending.pop_front_if(|(zxid, _)| *zxid <= through)
@@ -328,7 +328,7 @@ impl Replica {
         }
     }
 
-    /// Applies a record to the newest state; with `tell`, clients hear of it.
+    /// Applies a record to the newest state. If `tell` is set, also queues responses and watch events.
     pub(super) fn follow(&mut self, now: Now, zxid: Zxid, record: Bytes, tell: bool) -> Result<(), FollowError> {
         let mut unheard: Vec<Change> = Vec::new();
         if tell {
@@ -378,12 +378,13 @@ impl Replica {
         self.note_segment_of(connection);
     }
 
-    /// Answers the client of ours whose request became this transaction, and tells the one whose session it ended.
+    /// Answers the local client that requested this transaction. If the transaction ends a session, closes its
+    /// connection.
     fn answer_followed(&mut self, followed: &Followed<'_>) {
         let (session, cxid) = (followed.header.session, followed.header.cxid);
         let Some(Ensemble { role: Role::Following(following), .. }) = self.ensemble.as_deref_mut() else { return };
         if begins_end(&followed.header, &followed.txn) {
-            // Who asked for the end is answered when it is complete.
+            // The `closeSession` request is answered when the close is complete.
             let asker = following.waiting.end_of(session).map(|waiting| waiting.connection);
             return self.close_ended(followed.closed, asker);
         }
@@ -429,7 +430,7 @@ impl Replica {
         }
     }
 
-    /// Gives a client all answers that wait for nothing any longer.
+    /// Moves the ready responses at the front of a session's queue to the open batch.
     fn answer_ready(&mut self, session: SessionId) {
         while let Some(following) = self.following()
             && let Some((waiting, answer)) = following.waiting.pop_answered(session)
@@ -437,7 +438,7 @@ impl Replica {
             self.end_segment_between(waiting.connection, waiting.after_read);
             let start = self.open.frames.len();
             self.open.frames.extend_from_slice(&answer.frame);
-            // What has waited shows the state of now: its client has seen later answers than that of when it was made.
+            // Update the zxid of a delayed response, because the client has seen later zxids since it was encoded.
             let zxid = self.pipeline.zxid();
             ReplyHeader::raise_zxid(&mut self.open.frames[start..], zxid);
             let frame = start..self.open.frames.len();
@@ -446,7 +447,7 @@ impl Replica {
         }
     }
 
-    /// Whether a client of ours waits for answers that the leader has to make possible.
+    /// Whether this session has requests that wait for the leader.
     pub(in crate::replica) fn owes_answers(&self, session: SessionId) -> bool {
         match self.ensemble.as_deref() {
             Some(Ensemble { role: Role::Following(following), .. }) => following.waiting.has_line(session),
@@ -454,10 +455,10 @@ impl Replica {
         }
     }
 
-    /// A client of ours wants something done: it goes to the leader, or is answered here in its turn.
+    /// Forwards a client request to the leader, or answers it locally in request order.
     pub(in crate::replica) fn forward_write(&mut self, bodies: &[u8], write: &Write) {
         if self.following().is_some_and(|following| following.waiting.has_moved(write.session, write.connection)) {
-            // Its client is back on another connection, and this came late: Apache has closed the old one by then.
+            // A late request on the client's old connection. Apache would already have closed that connection.
             return self.turn_away(write.connection);
         }
         let request = Request {
@@ -499,15 +500,15 @@ impl Replica {
                 } else {
                     following.waiting.push(write.session, waiting);
                 }
-                // Behind a `sync` of the same client, too: its answer comes before what is committed of later writes, and the
-                // reads between the two see the state before these.
+                // There is no need to wait for an earlier `sync` of this client. Its response arrives before the
+                // commits of later writes, and reads in between see the state before those writes.
                 let (body, identities) = (Bytes::copy_from_slice(request.body), write.identities.to_vec());
                 following.zab.request(write.session, write.xid.0, write.op, body, identities);
             }
         }
     }
 
-    /// The leader and all that it had proposed before are here: the oldest `sync` is answered.
+    /// Answers the oldest `sync`. Everything that the leader proposed before it has been applied.
     fn sync_done(&mut self, now: Now) {
         let zxid = self.pipeline.zxid();
         let Some(following) = self.following() else { return };
@@ -521,7 +522,7 @@ impl Replica {
         }
     }
 
-    /// A client of ours wants a session, or its own back: the leader has to say.
+    /// Creates or resumes a client's session, asking the leader unless the session is local.
     pub(in crate::replica) fn forward_connect(&mut self, now: Now, connect: &Connect) {
         let (connection, owner) = (connect.connection, connect.connection.owner());
         if connect.session == SessionId::NONE {
@@ -546,8 +547,8 @@ impl Replica {
             LearnerReopened::Here(reopened) => self.answer_reopened(connection, session, reopened),
             LearnerReopened::AskLeader { timeout_ms } => {
                 let following = self.following().expect("only learners forward");
-                // What still comes over its connection before this one must not go out behind this: the client may have done
-                // more over another server meanwhile.
+                // Stop forwarding requests from the old connection. The client may have sent newer ones through another
+                // server since.
                 following.waiting.moved(session, connection);
                 let returning = Returning { connection, timeout_ms, is_checked: true };
                 following.revalidating.entry(session).or_default().push_back(returning);
@@ -562,7 +563,7 @@ impl Replica {
         }
     }
 
-    /// Whose question about this session the leader has answered.
+    /// Removes the oldest client that waits for revalidation of this session.
     fn take_asker(&mut self, session: SessionId) -> Option<Returning> {
         let following = self.following().expect("only learners ask");
         let askers = following.revalidating.get_mut(&session)?;
@@ -573,7 +574,8 @@ impl Replica {
         asker
     }
 
-    /// The leader lets a session live on that came to this server, but not here: its client tries another server.
+    /// The session stays alive, but the leader does not allow it here. Closes the connection, so that the client tries
+    /// another server.
     fn withheld(&mut self, session: SessionId) {
         let Some(Returning { connection, .. }) = self.take_asker(session) else { return };
         let following = self.following().expect("only learners ask");
@@ -583,11 +585,11 @@ impl Replica {
         self.open.reply(connection, ReplyKind::Close);
     }
 
-    /// The leader says whether a session is alive whose client came back.
+    /// Handles the leader's response to a session revalidation.
     fn revalidated(&mut self, now: Now, session: SessionId, is_valid: bool) {
         let Some(Returning { connection, timeout_ms, is_checked }) = self.take_asker(session) else { return };
         if !is_checked && !is_valid {
-            // The session may well be alive, and its client connected here.
+            // Leave the session alone: it may be alive, with its real client connected here.
             return self.open.reply(connection, ReplyKind::Refused);
         }
         let following = self.following().expect("only learners ask");
@@ -595,19 +597,20 @@ impl Replica {
             following.waiting.moved(session, connection);
         }
         if is_valid || following.revalidating.contains_key(&session) {
-            // What an earlier connection waited for is of no use to this one, and must not hold it up if it never comes.
+            // Drop the old connection's pending requests. Their responses may never arrive, and would block the new
+            // connection.
             following.waiting.forget_requests(session);
         } else {
-            // No closeSession will come of it. Anybody can ask for sessions that never were.
+            // No closeSession will clean up this entry, and anybody can ask for sessions that never existed.
             following.waiting.forget(session);
         }
         let reopened = self.pipeline.revalidated(now.instant, session, timeout_ms, connection.owner(), is_valid);
         self.answer_reopened(connection, session, reopened);
     }
 
-    /// Everything that the leader's office began with is durable here and on a quorum: clients are served.
+    /// Starts serving clients. The leader's initial history is durable here and on a quorum.
     fn serve_as_learner(&mut self, now: Now, epoch: Epoch) {
-        // The leader had sent all of its state when it heard NEWLEADER acknowledged, before it sent UPTODATE.
+        // The leader finished sending its snapshot before the ACK of NEWLEADER, and thus before UPTODATE.
         self.pipeline.end_fuzzy();
         let leaders_key = self.following().map_or(KeyUse::Unable, |following| following.zab.leaders_key());
         self.pipeline.set_leaders_key_use(leaders_key);
@@ -636,7 +639,7 @@ impl Replica {
         self.may_end_doubt();
     }
 
-    /// How long to wait between two reads from the leader, because this server's disk is behind: none if it is not.
+    /// Back-pressure: the pause between reads from the leader. Zero if the local disk keeps up.
     pub fn read_pause(&self) -> Duration {
         match self.ensemble.as_deref() {
             Some(Ensemble { role: Role::Following(following), .. }) if following.zab.is_nearly_overfull() => {
@@ -652,7 +655,7 @@ impl Replica {
         }
     }
 
-    /// What has collected for the log and for the leader goes out.
+    /// Flushes the buffered packets to the leader and the buffered records to the log.
     pub(in crate::replica) fn flush_learner(&mut self, now: Now) {
         let Some(Ensemble { role: Role::Following(following), held, .. }) = self.ensemble.as_deref_mut() else {
             return;
@@ -660,7 +663,7 @@ impl Replica {
         if !following.out.is_empty() {
             self.actions.push_back(Action::ToLeader(following.dial, std::mem::take(&mut following.out)));
         }
-        // What waits for room waits together: the log's inbox takes few batches, however many turns they came in.
+        // Merge records that wait for space into large batches, because the log's inbox holds only a few.
         if held.is_empty() || following.append.cost() >= BATCH_COST_MAX {
             held.extend(following.take_unlogged());
         }
@@ -675,12 +678,13 @@ impl Replica {
         }
     }
 
-    /// Whether some of the leader's records wait for room in the log.
+    /// Whether any of the leader's records wait for log space.
     pub(in crate::replica) fn has_held(&self) -> bool {
         self.ensemble.as_deref().is_some_and(|ensemble| !ensemble.held.is_empty())
     }
 
-    /// Hands the log what it has room for. What has to wait is not acknowledged, and a leader gives up who acknowledges nothing.
+    /// Appends as many waiting batches as fit. The rest stay unacknowledged, so the leader eventually disconnects this
+    /// follower.
     pub(in crate::replica) fn append_held(&mut self) {
         while let Some(ensemble) = self.ensemble.as_deref_mut()
             && let Some((batch, _)) = ensemble.held.front()
@@ -692,7 +696,7 @@ impl Replica {
     }
 }
 
-/// What batches that wait for room will take of it.
+/// The log space that the waiting batches need.
 fn bytes_of(held: &VecDeque<(Batch, u64)>) -> u64 {
     held.iter().map(|(batch, _)| batch.cost()).sum()
 }

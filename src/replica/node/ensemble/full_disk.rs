@@ -1,13 +1,13 @@
-//! A leader whose disk is full lays its office down, so that one with room may be elected.
+//! A leader with a full disk steps down, so that a member with free space can be elected.
 //!
-//! Nothing else would ever take it away: the disk of a leader that takes no more makes nobody late, as it proposes nothing, and
-//! reads, pings and sessions go on. It goes when a quorum of others is there that follows it.
+//! No timeout would remove such a leader: it proposes nothing, while reads, pings and sessions keep working. It steps
+//! down only if its followers form a quorum without it.
 //!
-//! A voter that loses its leader, or its office, with a full disk keeps out of the election for a while: it would often win, with the
-//! newest history or the greatest id, or give another the vote that it needs and then not follow it, for want of room.
+//! A voter with a full disk sits out the election for a while after it stops leading or following. Otherwise it would
+//! often win with the newest history or the highest id, or elect a leader that it then cannot follow.
 //!
-//! Whether the others have room cannot be known before one of them leads; where all share one full disk each finds that out in
-//! turn, ever more rarely.
+//! Whether another member has space is unknown until it leads. If all share one full disk, they step down in turn, at
+//! growing intervals.
 
 use std::time::Duration;
 
@@ -16,36 +16,37 @@ use crate::replica::event::Now;
 use crate::replica::node::Replica;
 use crate::time::Instant;
 
-/// Ticks that a leader's disk is full before it goes, the first time; so many times as long each time after that, up to the longest.
+/// Ticks with a full disk before a leader first steps down. Each further time, the wait grows by the factor, up to the
+/// maximum.
 const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// Ticks that it keeps out of the election at most, the first time: enough for the others, and not much if they do not come to an
-/// end without it. Twice as many each time that it has not served meanwhile, up to twice `initLimit`: so long a leader waits in
-/// vain that it has voted for.
+/// Ticks that a member first sits out an election: enough for the others to finish, and a short delay if they need its
+/// vote. The time doubles until the member serves again, up to twice `initLimit`. That is how long a leader elected
+/// with its vote would wait for it.
 const ABSTENTION_TICKS: u32 = 2;
-/// At least so many times as long as a vote waits for a better one: where ticks are short the others would still be at it, and the one
-/// that comes back with the greatest id would win (seed 1019931).
+/// Minimum time to sit out, as a multiple of `finalizeWait`. With short ticks the election would otherwise still be
+/// running, and a returning member with the highest id would win (seed 1019931 of the simulator).
 const ABSTENTION_ELECTIONS: u32 = 5;
 
-/// Ticks that a member keeps out of the ensemble after its memory was last found to be full.
+/// Ticks that a member stays out of the ensemble after running out of memory.
 const MEMORY_TICKS: u32 = 2;
 
-/// What a member knows of its full disk.
+/// Backoff state for a full disk or memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FullDisk {
-    /// Since when there has been no room.
+    /// When the disk became full.
     since: Option<Instant>,
-    /// How often it has laid its office down since then.
+    /// How often this server has stepped down as leader since then.
     laid_down: u32,
-    /// How often in a row it has kept out of an election and then served nobody.
+    /// Elections sat out since this server last served clients.
     abstained: u32,
-    /// Until when it keeps out of elections.
+    /// Until when this server sits out elections.
     abstains_until: Option<Instant>,
-    /// Until when it keeps out of the ensemble because it has no memory for more data.
+    /// Until when this server stays out of the ensemble for lack of memory.
     lacks_memory_until: Option<Instant>,
-    /// Only for its log's sake: room there ends that.
+    /// The abstention is due only to a full log, and ends when the log has space.
     is_for_log: bool,
 }
 
@@ -54,17 +55,17 @@ impl FullDisk {
         PATIENCE_TICKS.saturating_mul(PATIENCE_FACTOR.saturating_pow(self.laid_down)).min(PATIENCE_TICKS_MAX)
     }
 
-    /// Until when it keeps out of the election that it could take part in.
+    /// Until when this server sits out elections, for lack of disk space or memory.
     pub(super) fn abstains_until(&self) -> Option<Instant> {
         self.abstains_until.max(self.lacks_memory_until)
     }
 
-    /// It serves, full or not.
+    /// Resets the backoff when the server starts serving, even with a full disk.
     pub(super) fn served(&mut self) {
         self.abstained = 0;
     }
 
-    /// Time has passed.
+    /// Ends expired abstentions.
     pub(super) fn tick(&mut self, now: Instant) {
         self.abstains_until.take_if(|until| now >= *until);
         self.lacks_memory_until.take_if(|until| now >= *until);
@@ -72,22 +73,22 @@ impl FullDisk {
 }
 
 impl Replica {
-    /// The log has said whether there is room.
+    /// Records whether the log is out of space.
     pub(in crate::replica) fn note_full_disk(&mut self, now: Now, full: bool) {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         if full {
             ensemble.full_disk.since.get_or_insert(now.instant);
         } else if ensemble.full_disk.since.is_some() {
             let FullDisk { abstained, abstains_until, is_for_log, .. } = ensemble.full_disk;
-            // A log that is opened anew, as after a leader's state that did not fit, has room until it tries: that is no reason to
-            // vote (seed 875896).
+            // A reopened log, as after a failed snapshot installation, reports space until it tries to use it. That
+            // must not end the abstention (seed 875896 of the simulator).
             let abstains_until = abstains_until.filter(|_| !is_for_log);
             let lacks_memory_until = ensemble.full_disk.lacks_memory_until;
             ensemble.full_disk = FullDisk { abstained, abstains_until, lacks_memory_until, ..FullDisk::default() };
         }
     }
 
-    /// Lays a leader's office down if its disk has been full for long enough, and others can lead.
+    /// Steps down as leader if the disk has been full for long enough and the others can elect a leader.
     pub(super) fn may_lay_down(&mut self, now: Now) {
         let Some(ensemble) = self.ensemble.as_deref() else { return };
         let (Some(since), Role::Leading(leading)) = (ensemble.full_disk.since, &ensemble.role) else { return };
@@ -100,7 +101,7 @@ impl Replica {
         }
     }
 
-    /// It has no role any more: with a full disk the next election is the others', unless its leader is known.
+    /// Called after leaving a role. With a full disk, sits out the next election unless a leader is designated.
     pub(super) fn may_abstain(&mut self, now: Now) {
         let ensemble = self.ensemble.as_deref().expect("only members have a role");
         let has_vote = ensemble.options.membership.is_participant(ensemble.options.my_id);
@@ -110,16 +111,16 @@ impl Replica {
         }
     }
 
-    /// Something else than the log has found no room, and it is about to stand down for that: it would be of no use as a leader, nor as
-    /// a follower, whatever the log says.
+    /// Sits out the next election because a write outside the log failed. Call it before stepping down. The server can
+    /// neither lead nor follow, even if the log reports space.
     pub(super) fn abstain(&mut self, now: Now) {
         self.keep_out(now, false);
     }
 
-    /// There is hardly any memory left. A learner leaves the ensemble, as it cannot refuse what the leader has decided.
+    /// Makes a learner leave the ensemble when memory is almost exhausted, because it cannot reject committed writes.
     ///
-    /// It comes back after a pause, because only the leader's transactions can delete znodes here. While it receives the leader's state it
-    /// stays: the old state goes when the new one is there.
+    /// It rejoins after a pause, because only the leader's transactions can delete znodes here. It does not leave while
+    /// receiving a snapshot, because installing the snapshot frees the old state.
     pub(in crate::replica) fn leave_for_memory(&mut self, now: Now) {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         if matches!(&ensemble.role, Role::Following(following) if following.is_serving) {

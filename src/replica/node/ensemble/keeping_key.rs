@@ -16,7 +16,8 @@ use crate::wire::session_key::KeyUse;
 use crate::zab::KeyPlan;
 
 impl Replica {
-    /// On a leader: does what the members need. To be called when one has connected, and now and then, because the configuration may change.
+    /// On a leader: activates or withdraws the key as the members require. Call it when a member connects, and
+    /// periodically because the configuration may change.
     pub(in crate::replica) fn keep_key(&mut self, now: Now) {
         let own = self.pipeline.key_use();
         let is_in_use = self.pipeline.view().uses_session_key();
@@ -47,7 +48,8 @@ impl Replica {
         }
         match plan {
             KeyPlan::Use => tracing::info!(zxid = %done.zxid, "session password key activated, all members support it"),
-            // Otherwise only a learner did not know that it is withdrawn.
+            // No connections to close. If the key is not in use, this only informs a learner that missed the
+            // withdrawal.
             KeyPlan::Withdraw if !is_in_use || self.ensemble.is_none() => {}
             KeyPlan::Withdraw => {
                 tracing::info!(

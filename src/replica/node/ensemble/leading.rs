@@ -1,5 +1,5 @@
-//! The server leads: its pipeline decides, its peers are sent what it decides while its own log takes it, and what a quorum has is
-//! published.
+//! The leader role: turns requests into transactions, proposes and logs them in parallel, and publishes them once a
+//! quorum has acknowledged them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -24,23 +24,23 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{ForwardedRequest, PacketReader, PacketType, QuorumPacket};
 use crate::zab::{Leader, LeaderAction};
 
-/// Bytes that a connection may bring before it has said who it is in one packet of some thirty: whoever connects to the quorum
-/// port holds so much of our memory, and no more.
+/// Maximum bytes buffered before a connection identifies itself with its first packet (about 30 bytes). This bounds the
+/// memory that an unknown peer on the quorum port can hold.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
-/// What a leader keeps.
+/// The state of a leader.
 pub(in crate::replica) struct Leading {
     pub(in crate::replica) zab: Leader,
     links: BTreeMap<LinkId, Link>,
     pub(in crate::replica) is_established: bool,
-    /// The ensemble was reconfigured and another server leads: it waits until all have gone there.
+    /// A reconfiguration designated another leader, and this one waits for its learners to leave.
     pub(in crate::replica) is_retiring: bool,
     /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
     pub(super) is_configuration_saved: bool,
     pub(in crate::replica) since: Instant,
     /// Records that were proposed and are not committed, in order.
     proposed: VecDeque<(Zxid, Bytes)>,
-    /// The newest version that is committed: what learners are sent.
+    /// The newest committed version, used for learners' snapshots.
     pub(in crate::replica) committed_version: Version,
     /// Connections of this server whose sessions recently moved to a learner, and when. The shards close them a tick later, or as soon as
     /// the session ends or comes back.
@@ -49,14 +49,13 @@ pub(in crate::replica) struct Leading {
 
 /// The connection of a learner.
 struct Link {
-    /// Where it comes from.
     peer: SocketAddr,
     reader: PacketReader,
-    /// Its first packet has come.
+    /// Whether the first packet has arrived.
     has_greeted: bool,
     /// The first packet, while it waits for the addresses of the server that it names ([`Action::LookUpMember`]).
     contested: Option<(ServerId, QuorumPacket)>,
-    /// What goes out at the end of the turn.
+    /// Bytes to send at the end of the turn.
     out: Vec<u8>,
 }
 
@@ -70,7 +69,6 @@ pub(in crate::replica) struct LearnerRequest {
 }
 
 impl LearnerRequest {
-    /// As the pipeline takes it.
     fn request(&self) -> Request<'_> {
         Request {
             session: self.request.session,
@@ -82,7 +80,7 @@ impl LearnerRequest {
         }
     }
 
-    /// What it takes in memory, about.
+    /// Approximate memory use in bytes.
     pub(in crate::replica) fn len(&self) -> usize {
         let identities = self.identities.iter().map(|id| 64 + id.scheme.len() + id.id.len());
         128 + self.request.body.len() + identities.sum::<usize>()
@@ -118,14 +116,14 @@ impl Leading {
         self.left.retain(|_, (since, _)| now.since(*since) <= 2 * tick);
     }
 
-    /// Takes out what was proposed and not committed.
+    /// Takes the uncommitted proposals.
     pub(super) fn take_proposed(&mut self) -> VecDeque<(Zxid, Bytes)> {
         std::mem::take(&mut self.proposed)
     }
 }
 
 impl Replica {
-    /// Whether it decides itself: alone, or as a leader in office.
+    /// Whether this server creates transactions: it is standalone, or an established leader that is not handing over.
     pub(in crate::replica) fn is_deciding(&self) -> bool {
         match self.ensemble.as_deref() {
             None => true,
@@ -134,7 +132,7 @@ impl Replica {
         }
     }
 
-    /// The first zxid of the epoch that this server serves in: whatever clients saw before it, this server has.
+    /// The first zxid of the epoch being served. This server has every earlier write that a client can have seen.
     pub(in crate::replica) fn epoch_start(&self) -> Zxid {
         match self.ensemble.as_deref() {
             Some(ensemble) if self.is_deciding() || self.is_forwarding() => Zxid::new(ensemble.epoch, 0),
@@ -149,7 +147,7 @@ impl Replica {
         }
     }
 
-    /// Sends records to the peers, before anything has come of those before.
+    /// Proposes records without waiting for earlier proposals to commit.
     pub(in crate::replica) fn propose(&mut self, now: Now, records: Vec<u8>, ends: &[(Zxid, usize)]) {
         let Some(leading) = self.leading() else { return };
         let records = Bytes::from(records);
@@ -216,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// What a packet brought is done before the next one: a request is answered in the state that it found.
+    /// Performs one packet's actions before the next packet, so that each request sees the state at its arrival.
     fn do_between(&mut self, now: Now) {
         while let Some(leading) = self.leading()
             && let Some(action) = leading.zab.poll_between()
@@ -225,7 +223,8 @@ impl Replica {
         }
     }
 
-    /// A server with the number of another one that is present: its first packet waits until the addresses of that member are known.
+    /// Holds the first packet of a server that claims a connected member's id, until that member's addresses are
+    /// resolved.
     fn contest(&mut self, link: LinkId, server: ServerId, greeting: QuorumPacket) {
         let Some(leading) = self.leading() else { return };
         let waits = |link: &Link| link.contested.as_ref().is_some_and(|(waiting, _)| *waiting == server);
@@ -254,7 +253,7 @@ impl Replica {
             leading.zab.packet(now.instant, link, greeting, history);
             leading.tell_stranger(link);
             self.do_between(now);
-            // What came meanwhile.
+            // Process the bytes buffered meanwhile.
             self.handle_link_bytes(now, link, &[]);
         }
     }
@@ -265,7 +264,7 @@ impl Replica {
         self.handle_link_closed(link);
     }
 
-    /// A state is still on its way to a learner: it is not late.
+    /// Extends a learner's deadline while its snapshot transfer makes progress.
     pub(in crate::replica) fn handle_link_progress(&mut self, now: Now, link: LinkId) {
         if let Some(leading) = self.leading() {
             leading.zab.sync_progress(now.instant, link);
@@ -300,11 +299,11 @@ impl Replica {
         }
     }
 
-    /// Does what the leader's machine says, until it has nothing more to say.
+    /// Performs all pending actions of the ZAB leader.
     pub(super) fn drive_leader(&mut self, now: Now) {
         if let Some(Ensemble { role: Role::Leading(leading), configuring, .. }) = self.ensemble.as_deref_mut() {
             leading.zab.set_saving(*configuring > 0);
-            // Clients are told passwords by both states.
+            // Clients can receive passwords based on either the newest or the committed state.
             let is_in_use = self.pipeline.view().uses_session_key() || leading.committed_version.uses_session_key();
             leading.zab.set_key_in_use(now.instant, is_in_use);
         }
@@ -402,7 +401,7 @@ impl Replica {
         for (session, timeout_ms) in sessions {
             let owner = Owner::learner(link.0);
             if is_stranger && self.pipeline.sessions().owner(session).is_none() {
-                // It would keep the locks of a client that is gone.
+                // A stranger could otherwise keep a dead client's locks alive.
                 continue;
             }
             let touched = self.pipeline.sessions_mut().touch_for(session, timeout_ms, owner, now.instant);
@@ -414,7 +413,7 @@ impl Replica {
         }
     }
 
-    /// A session has left this connection of ours for a learner.
+    /// Handles a session that moved from this local connection to a learner.
     fn leave_for_learner(&mut self, now: Now, session: SessionId, connection: ConnectionId) {
         self.leave(connection);
         if let Some(leading) = self.leading() {
@@ -422,8 +421,8 @@ impl Replica {
         }
     }
 
-    /// Closes the connection of ours that a session has left, now that the session has ended or is back. Its client may still believe that
-    /// it holds its locks.
+    /// Closes a session's former local connection when the session ends or moves back. The client on it may still
+    /// believe that it holds its locks.
     pub(in crate::replica) fn close_left(&mut self, session: SessionId) {
         if let Some((_, connection)) = self.leading().and_then(|leading| leading.left.remove(&session)) {
             self.open.reply(connection, ReplyKind::Close);
@@ -459,7 +458,7 @@ impl Replica {
         self.keep_key(now);
     }
 
-    /// Counts how learners are brought up to date, which begins with one of these packets.
+    /// Counts synchronizations by their first packet.
     fn count_sync(&mut self, kind: PacketType) {
         let syncs = &mut self.ensemble.as_deref_mut().expect("a leader has an ensemble").syncs;
         match kind {
@@ -469,7 +468,7 @@ impl Replica {
         }
     }
 
-    /// A quorum has everything through this record.
+    /// Commits all records up to `through`, which a quorum has acknowledged.
     fn committed(&mut self, through: Zxid) {
         let ensemble = self.ensemble.as_deref_mut().expect("a leader has an ensemble");
         let Role::Leading(leading) = &mut ensemble.role else { unreachable!("only a leader commits") };
@@ -501,7 +500,7 @@ impl Replica {
         self.actions.push_back(Action::SnapshotToLink { link, version, sessions, configuration });
     }
 
-    /// A `sync` of a client of this server's is answered when a quorum has confirmed behind it that this server leads.
+    /// Holds a local client's `sync` until a quorum confirms that this server still leads.
     pub(in crate::replica) fn confirm_sync(&mut self) {
         let last = self.pipeline.zxid();
         if let Some(leading) = self.leading() {
@@ -517,14 +516,14 @@ impl Replica {
         self.publish_ready();
     }
 
-    /// A learner's client wants something.
+    /// Processes a forwarded request, or queues it until the log has space.
     fn handle_forwarded(&mut self, now: Now, link: LinkId, mut request: LearnerRequest) {
         if !self.stalled.holds_up(Origin::Learner(link)) && self.has_room_for_forwarded(&request) {
             self.process_forwarded(now, link, &request);
             return;
         }
-        // While it waits its client may come back to this learner, and the link own the session again: what the client asked for before
-        // it left must not come behind what it asked for elsewhere (seed 196353).
+        // Check the owner now, because the session may move back to this learner while the request waits. An old
+        // request must not run after newer ones sent through another server (seed 196353 of the simulator).
         let owner = self.pipeline.sessions().owner(request.request.session);
         if request.owner != Owner::BARRED && owner.is_some_and(|owner| owner != request.owner) {
             request.owner = Owner::MOVED;
@@ -541,7 +540,8 @@ impl Replica {
         }
     }
 
-    /// As for a shard's item; but its client has to be answered by a transaction, so on a full disk it waits for room for that.
+    /// Like `has_room_for`, but a forwarded request waits on a full disk, because even an error response needs a
+    /// transaction.
     pub(in crate::replica) fn has_room_for_forwarded(&self, learner: &LearnerRequest) -> bool {
         !self.is_deciding() || self.has_room_for_write(&learner.request())
     }
@@ -580,7 +580,7 @@ impl Replica {
         self.launch_reconfiguration(now);
     }
 
-    /// Whether ends of sessions may take several transactions.
+    /// Whether a session may be closed in several transactions.
     pub(in crate::replica) fn may_end_in_steps(&mut self) -> bool {
         self.ensemble.is_none() || self.leading().is_some_and(|leading| leading.zab.may_end_in_steps())
     }
@@ -595,7 +595,7 @@ impl Replica {
         }
     }
 
-    /// What has collected for the learners goes out, one write each.
+    /// Sends the buffered packets, with one write per learner.
     pub(in crate::replica) fn flush_links(&mut self) {
         if let Some(Ensemble { role: Role::Leading(leading), .. }) = self.ensemble.as_deref_mut() {
             for (&link, entry) in &mut leading.links {

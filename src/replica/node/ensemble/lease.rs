@@ -10,8 +10,8 @@ use crate::replica::node::Replica;
 use crate::time::Instant;
 
 impl Replica {
-    /// Until when this server may answer reads and pings without hearing from its leader or its quorum. A server that stands alone
-    /// always may. A member without a leader has no lease, and needs none for the clients that it serves in read-only mode.
+    /// Until when this server may answer reads and pings without hearing from its leader or quorum. A standalone server
+    /// has no limit. A member without a leader has no lease, and needs none in read-only mode.
     pub fn serves_until(&self) -> Instant {
         match self.ensemble.as_deref().map(|ensemble| &ensemble.role) {
             None => Instant(u64::MAX),

@@ -1,4 +1,4 @@
-//! How a server is part of an ensemble: what it has to know from the start, and what it keeps over all its roles.
+//! An ensemble member: its settings, the state shared by all roles, and the transitions between roles.
 
 mod advice;
 mod disk;
@@ -40,35 +40,34 @@ use crate::time::Instant;
 use crate::wire::election::{Notification, ServerState};
 use crate::zab::{self, History, HistoryOptions, Leader, Learner};
 
-/// A server without a leader looks for one at least so long before it serves those who only read, as Apache's.
+/// Minimum time without a leader before serving read-only clients, as in Apache.
 const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// Ticks that an elected leader waits for its quorum to come to it, the first time; twice as many after each time in vain, up to
-/// `initLimit`.
+/// Ticks that an elected leader initially waits for a quorum to connect. Doubles after each failure, up to `initLimit`.
 const EPOCH_PATIENCE_TICKS: u64 = 2;
 
-/// So often in a row a leader may hang up before the server waits a little until it dials again: so long the first time, then
-/// twice as long each time, and never longer than the doublings make it, or an eighth of `initLimit`.
+/// Backoff for connecting to a leader. It starts after `UNSERVED_FREE` consecutive failures at `DIAL_PAUSE`, and
+/// doubles at most `UNSERVED_DOUBLINGS_MAX` times. It never exceeds an eighth of `initLimit`.
 const UNSERVED_FREE: u32 = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(16);
 const UNSERVED_DOUBLINGS_MAX: u32 = 6;
 
-/// How the server takes part; `config` fills it.
+/// Ensemble settings, filled in by `config`.
 #[derive(Clone, Debug)]
 pub struct EnsembleOptions {
     /// This server.
     pub my_id: ServerId,
-    /// The configuration that holds: all servers, this one among them.
+    /// The active configuration: all servers, including this one.
     pub membership: Arc<Membership>,
-    /// A newer one that was proposed and may hold already (Apache's `.dynamic.next`).
+    /// A newer proposed configuration, which may already be committed (Apache's `.dynamic.next`).
     pub last_seen: Option<Arc<Membership>>,
-    /// What every configuration has to keep to.
+    /// Rules that every configuration must satisfy.
     pub change_rules: ChangeRules,
     /// `tickTime`, milliseconds.
     pub tick_ms: u32,
-    /// `initLimit`: ticks that a learner may take to connect and to synchronise.
+    /// `initLimit`: ticks that a learner may take to connect and synchronize.
     pub init_limit: u32,
-    /// `syncLimit`: ticks after which a silent peer is given up.
+    /// `syncLimit`: ticks after which a silent peer times out.
     pub sync_limit: u32,
     /// `fastleader.minNotificationInterval`, milliseconds.
     pub notification_min_ms: u64,
@@ -78,20 +77,20 @@ pub struct EnsembleOptions {
     pub finalize_wait_ms: u64,
     /// `leader.maxTimeToWaitForEpoch`, milliseconds; `None`: no limit of its own.
     pub epoch_wait_max_ms: Option<u64>,
-    /// `readonlymode.enabled`: whether clients that are content with reading are served without a leader.
+    /// `readonlymode.enabled`: whether read-only clients are served without a leader.
     pub read_only_mode: bool,
     /// `localSessionsEnabled`.
     pub local_sessions: bool,
     /// `localSessionsUpgradingEnabled`.
     pub local_session_upgrading: bool,
-    /// `zoo.quorum.acceptUnknown`: whether servers may follow that no configuration names. With `reconfigEnabled` they may anyway, but the
+    /// `zoo.quorum.acceptUnknown`: whether non-members may follow. With `reconfigEnabled` they may anyway, but the
     /// leader does not trust them.
     pub accept_unknown: bool,
-    /// `forceSnapshotSync`: whether a leader always sends its whole state.
+    /// `forceSnapshotSync`: whether a leader always sends a snapshot.
     pub force_snapshot_sync: bool,
-    /// Committed transactions that are kept for learners that come back.
+    /// Limits for the committed transactions kept for reconnecting learners.
     pub history: HistoryOptions,
-    /// The longest data of a packet between servers that is taken, in bytes (`jute.maxbuffer` and what a leader adds to it).
+    /// Maximum payload of a quorum packet, in bytes (`jute.maxbuffer` plus the leader's overhead).
     pub packet_bytes_max: usize,
     /// The operator has declared this server new (file `initialize`), so it votes although it has no data.
     pub is_new: bool,
@@ -99,10 +98,10 @@ pub struct EnsembleOptions {
     pub data_folders: Vec<PathBuf>,
 }
 
-/// What a member keeps whatever its role is.
+/// A member's state that outlives its roles.
 pub(super) struct Ensemble {
     pub(super) options: EnsembleOptions,
-    /// Whether configurations change, by clients or by what other servers know: as the pipeline was told.
+    /// Copy of the pipeline's `reconfigEnabled`: whether clients or other servers can change the configuration.
     pub(super) reconfig_enabled: bool,
     pub(super) election: Election,
     pub(super) epochs: Epochs,
@@ -112,13 +111,13 @@ pub(super) struct Ensemble {
     /// The last record that was handed to the log, and the last that is durable there.
     pub(super) log_end: Zxid,
     pub(super) log_durable: Zxid,
-    /// Records that wait for room in the log, oldest first, with their number.
+    /// Batches that wait for log space, oldest first, with their record counts.
     pub(super) held: VecDeque<(Batch, u64)>,
-    /// What the storage was asked for in order, and has not answered yet.
+    /// Pending storage operations, in order.
     pub(super) storage: VecDeque<StorageWork>,
-    /// Counts the roles: what was asked for in one is not answered to the next.
+    /// Increases with each role, so that storage completions of one role do not reach the next.
     pub(super) role_number: u64,
-    /// It looks for a leader since long, and serves those who only read meanwhile.
+    /// Whether the server serves read-only clients during a long election.
     pub(super) is_read_only: bool,
     pub(super) next_dial: u32,
     pub(super) looking_since: Instant,
@@ -128,14 +127,14 @@ pub(super) struct Ensemble {
     pub(super) syncs: SyncCounts,
     /// The epoch of the leader under which it serves or served last.
     pub(super) epoch: Epoch,
-    /// The latest epoch that a member has promised to another leader, as this server learned while it led: if it leads again, then
-    /// beyond that.
+    /// The highest epoch that a member promised to another leader, as learned while leading. This server's next epoch
+    /// must exceed it.
     pub(super) promised_beyond: Epoch,
-    /// How often in a row it was elected and came to nothing.
+    /// Consecutive elections won without establishing a term.
     pub(super) fruitless: u32,
-    /// How often in a row it turned to a leader and was not served.
+    /// Consecutive failed attempts to join a leader.
     pub(super) unserved: u32,
-    /// The leader's records did not fit: it is followed again, and asked for its whole state.
+    /// The leader's records did not match the local history, so the next attempt requests a snapshot.
     pub(super) want_snapshot: bool,
     /// The log core keeps the log after this zxid for learners.
     log_kept: Option<Zxid>,
@@ -145,7 +144,7 @@ pub(super) struct Ensemble {
     pub(super) is_unsaved: bool,
     /// Why this server steps down as soon as its configurations are saved.
     pub(super) leaves: Option<String>,
-    /// The server that a reconfiguration named as the leader, or whose state is needed: it is followed without an election.
+    /// The leader to accept without an election, after a reconfiguration or to request a snapshot.
     pub(super) designated: Option<ServerId>,
     /// Whether it has logged in this election which voters it is waiting for.
     has_told_wait: bool,
@@ -155,26 +154,26 @@ pub(super) struct Ensemble {
     elected: Option<ServerId>,
 }
 
-/// What the storage does for a member beside appending.
+/// A pending storage operation other than an append. `role` is the requester's `role_number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StorageWork {
-    /// Epochs, for the role of this number.
+    /// Saving the epochs.
     Save { role: u64, epochs: Epochs },
     /// A truncation to this zxid.
     Truncate { role: u64, to: Zxid },
-    /// The state of a leader.
+    /// Installing the leader's snapshot.
     Install { role: u64, zxid: Zxid },
 }
 
-/// What a member does.
+/// A member's current role.
 pub(super) enum Role {
-    /// It had another role, or has just started: what was handed to the storage becomes durable, then the election begins.
+    /// After startup or after leaving a role: waits for pending storage writes before starting an election.
     Settling,
-    /// It votes.
+    /// In an election.
     Looking,
-    /// It was elected.
+    /// Elected as leader.
     Leading(Box<Leading>),
-    /// Another was elected; with or without a vote.
+    /// Follower or observer.
     Following(Box<Following>),
 }
 
@@ -185,9 +184,10 @@ impl Ensemble {
         DialId(self.next_dial)
     }
 
-    /// How long to wait before a leader is dialled: some leaders hang up on who may not join them (Apache's on one that has promised
-    /// a later epoch, until it steps down), and neither they nor the operator's log are to be asked a hundred times a second. Not
-    /// after the first failures: a leader may be on its way only just.
+    /// The backoff before connecting to a leader. Some leaders disconnect a learner that cannot join: Apache's does so
+    /// for its whole term if the learner has accepted a later epoch. Without backoff, a hundred retries per second
+    /// would flood the leader and the log output. The first retries are immediate, because the leader may still be
+    /// starting.
     fn pause_before_dial(&self) -> Option<Duration> {
         let doublings = self.unserved.checked_sub(UNSERVED_FREE)?.min(UNSERVED_DOUBLINGS_MAX);
         Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(self.ticks(self.options.init_limit) / 8))
@@ -202,7 +202,7 @@ impl Ensemble {
         Duration::from_millis(u64::from(self.options.tick_ms)) * count
     }
 
-    /// Whether it has no role at present.
+    /// Whether this server is neither leading nor following.
     const fn is_looking(&self) -> bool {
         matches!(self.role, Role::Settling | Role::Looking)
     }
@@ -227,8 +227,8 @@ impl Ensemble {
 }
 
 impl Replica {
-    /// A member of an ensemble whose state recovery has brought back into `pipeline`, with the last records of its log in `history`.
-    /// It serves nobody before an election is won by it or by another.
+    /// Creates an ensemble member from the recovered `pipeline`, with the last log records in `history`. It serves no
+    /// clients until a leader is elected.
     pub fn join(
         options: Options,
         ensemble: EnsembleOptions,
@@ -298,7 +298,7 @@ impl Replica {
         replica
     }
 
-    /// What it is in its ensemble.
+    /// The server's role as clients see it.
     pub fn standing(&self) -> Standing {
         match self.ensemble.as_deref().map(|ensemble| &ensemble.role) {
             None => Standing::Standalone,
@@ -310,7 +310,7 @@ impl Replica {
         }
     }
 
-    /// When its votes or its links have to be looked after.
+    /// The next deadline of the election or the current role.
     pub(super) fn timer_of_ensemble(&self) -> Option<Instant> {
         let ensemble = self.ensemble.as_deref()?;
         let of_role = match &ensemble.role {
@@ -351,12 +351,12 @@ impl Replica {
         self.drive(now);
     }
 
-    /// The log is durable through this.
+    /// Handles the report that the log is durable up to `through`.
     pub(super) fn handle_durable(&mut self, now: Now, through: Zxid) {
         let Some(ensemble) = self.ensemble.as_deref_mut() else {
             return self.handle_committed(through);
         };
-        // A truncation or another state may have come between: the log ends where it says.
+        // The value can decrease after a truncation or a snapshot installation.
         ensemble.log_durable = through;
         self.measure_logged(through);
         let ensemble = self.ensemble.as_deref_mut().expect("it was there just now");
@@ -369,7 +369,7 @@ impl Replica {
         self.begin_snapshot();
     }
 
-    /// Another server tells its vote.
+    /// Handles another server's vote.
     pub(super) fn handle_notification(&mut self, now: Now, from: ServerId, bytes: &[u8]) {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         match Notification::decode(bytes) {
@@ -379,7 +379,7 @@ impl Replica {
         self.note_history_of_others();
     }
 
-    /// Whether another server can be asked for its vote: nobody waits for those that cannot.
+    /// Records whether a peer is reachable. Elections do not wait for unreachable peers.
     pub(super) fn handle_peer(&mut self, now: Now, peer: ServerId, is_connected: bool) {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         if is_connected {
@@ -393,7 +393,7 @@ impl Replica {
         self.ensemble.as_deref().map_or(0, |ensemble| ensemble.options.packet_bytes_max)
     }
 
-    /// Lets every machine say what it has to say, and does it.
+    /// Performs the actions of the leader, the learner and the election until none remain.
     pub(super) fn drive(&mut self, now: Now) {
         loop {
             self.drive_leader(now);
@@ -407,15 +407,15 @@ impl Replica {
         }
     }
 
-    /// All that has arrived is handled: an election that waits for nothing else is decided now.
+    /// Called after all received events are handled, so that the election can finish early.
     pub(super) fn end_turn_of_election(&mut self, now: Now) {
         while self.ensemble.as_deref_mut().is_some_and(|ensemble| ensemble.election.turn_ended()) {
             self.drive(now);
         }
     }
 
-    /// Begins to vote when everything that was handed to the storage is durable: a vote names the last transaction of the log, and
-    /// what it says is a promise. Whether it did.
+    /// Starts an election once all storage writes are durable, because a vote promises that the log has its zxid.
+    /// Returns whether it started one.
     fn begin_election(&mut self, now: Now) -> bool {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return false };
         let is_settled = ensemble.storage.is_empty() && ensemble.log_durable >= ensemble.log_end;
@@ -434,8 +434,8 @@ impl Replica {
         ensemble.role = Role::Looking;
         ensemble.looking_since = now.instant;
         ensemble.elections += 1;
-        // Records of an epoch prove that its beginning is held, as `zab` reckons too: a vote that said less would elect a leader
-        // whom this server's ACKEPOCH tells that it is behind.
+        // As in `zab`, a record of an epoch implies that epoch's initial history. Voting with a lower epoch could elect
+        // a leader that this server's ACKEPOCH then shows to be behind.
         let current = ensemble.epochs.current.max(ensemble.log_end.epoch());
         match ensemble.take_designated() {
             Some(leader) => ensemble.election.designate(leader, ensemble.log_end, current),
@@ -462,13 +462,13 @@ impl Replica {
         }
     }
 
-    /// Whether it has no leader and serves those who only read.
+    /// Whether this server has no leader and serves read-only clients.
     pub(super) fn is_read_only(&self) -> bool {
         self.ensemble.as_deref().is_some_and(|ensemble| ensemble.is_read_only)
     }
 
-    /// A server that has looked for a leader long enough serves those who are content with reading, if it may
-    /// (`QuorumPeer.run`, `ReadOnlyZooKeeperServer`).
+    /// Enters read-only mode if it is enabled and the election has lasted long enough (`QuorumPeer.run`,
+    /// `ReadOnlyZooKeeperServer`).
     fn may_become_read_only(&mut self, now: Now) {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         let patience = ensemble.ticks(1).max(READ_ONLY_PATIENCE_MIN);
@@ -484,7 +484,7 @@ impl Replica {
         }
     }
 
-    /// There is a leader again: whoever was served meanwhile has to come anew.
+    /// Leaves read-only mode. Its clients have to reconnect.
     fn end_read_only(&mut self) {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         if std::mem::take(&mut ensemble.is_read_only) {
@@ -495,7 +495,7 @@ impl Replica {
         }
     }
 
-    /// The election has ended.
+    /// Starts leading or following after an election.
     fn take_role(&mut self, now: Now, outcome: &Outcome) {
         self.end_read_only();
         let version = self.pipeline.cut();
@@ -547,13 +547,13 @@ impl Replica {
         }
     }
 
-    /// The newest state is the one to be served next, to clients and to learners.
+    /// Makes the newest state the one served to clients and learners.
     fn publish_head(&mut self) {
         self.published_version = self.pipeline.cut();
         self.published = self.published_version.zxid();
     }
 
-    /// Tells the shards whom the server serves from now on.
+    /// Sends the new role and the published version to all shards.
     pub(super) fn stand(&mut self, standing: Standing) {
         for shard in 0..self.options.shards {
             let version = self.published_version.clone();
@@ -561,12 +561,13 @@ impl Replica {
         }
     }
 
-    /// Gives the present role up: what was decided stays, what was not is in the log and may be decided by the next leader.
+    /// Stops leading or following. Committed transactions stay. Uncommitted ones remain in the log, and the next leader
+    /// may commit them.
     pub(super) fn stand_down(&mut self, now: Now, why: &str) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members stand down");
         let role = std::mem::replace(&mut ensemble.role, Role::Settling);
         ensemble.leaves = None;
-        // A leader that has been removed decides nothing more, and still has the clients that it served.
+        // A removed leader creates no more transactions, but still has clients.
         let was_serving = match &role {
             Role::Leading(leading) => leading.is_established,
             Role::Following(following) => following.is_serving,
@@ -604,8 +605,8 @@ impl Replica {
                     let ensemble = self.ensemble.as_deref_mut().expect("it was there just now");
                     ensemble.unserved = ensemble.unserved.saturating_add(1);
                 }
-                // Some of what waits for the log may be applied already, as the leader decides without this server's log: so
-                // all of it goes there, and waits for its room there.
+                // Some unlogged records may already be applied, because a quorum can commit without this server. So
+                // hand all of them to the log, even if they must wait for space there.
                 held.extend(following.take_unlogged());
                 for (batch, records) in held {
                     self.append(batch, records);
@@ -619,7 +620,7 @@ impl Replica {
             }
         }
         self.open = OpenBatch::new(self.options.shards);
-        // A snapshot that counts as begun and whose version was not decided in time will never be written.
+        // A snapshot that is marked as running but still waits for its commit or for the log will never be written.
         let is_lost = self.snapshot_waiting.take().is_some()
             || self.in_flight.iter().any(|batch| batch.snapshot_sessions.is_some());
         if is_lost {
@@ -631,7 +632,8 @@ impl Replica {
         self.stalled = StalledLines::default();
         self.endings = Endings::default();
         self.segment_number += 1;
-        // What was applied stays: the log has it, and the next leader may. What it does not have is cut off then, here and there.
+        // Applied records stay, because the log has them. If the next leader lacks them, they are removed from both log
+        // and tree.
         let head = self.pipeline.cut();
         self.pipeline.committed(head.zxid());
         self.pipeline.rewind(&head, now.instant);
@@ -641,8 +643,8 @@ impl Replica {
         self.may_abstain(now);
     }
 
-    /// A leader's last records, which were applied and not yet logged, go to the log, and all that was not committed into the
-    /// history: who has applied a record has it in both.
+    /// Logs a leader's open batch and adds all uncommitted records to the history. Every applied record must be in
+    /// both.
     fn log_rest(&mut self, outstanding: impl IntoIterator<Item = (Zxid, Bytes)>) {
         self.end_segment();
         let batch = std::mem::replace(&mut self.open, OpenBatch::new(self.options.shards));

@@ -1,4 +1,4 @@
-//! Configurations of the ensemble come and go: proposed by this server or its leader, committed, or learned from a vote
+//! Configuration changes: proposed by this server or its leader, committed, or learned from a vote
 //! (`QuorumPeer.setLastSeenQuorumVerifier`, `processReconfig`).
 //!
 //! A member has a committed configuration, and perhaps a newer proposed one. [`Action::Configure`] saves both before the member sends
@@ -18,7 +18,7 @@ use crate::wire::op::OpCode;
 use crate::zab::LearnerPhase;
 
 impl Ensemble {
-    /// Takes the server that is to be followed without an election, if that can be: a server leads only with a vote.
+    /// Takes the designated leader, provided it is a voter.
     pub(super) fn take_designated(&mut self) -> Option<ServerId> {
         let leader = self.designated.take()?;
         // A member whose history is in doubt does not lead, even if a leader designates it.
@@ -26,12 +26,12 @@ impl Ensemble {
         (may_lead && self.options.membership.is_participant(leader)).then_some(leader)
     }
 
-    /// Whether it is an observer by the configuration that holds; who is not named there follows without a vote.
+    /// Whether the active configuration lists this server as an observer. An unlisted server is a non-voting follower.
     fn observes(&self) -> bool {
         self.options.membership.members.get(&self.options.my_id).is_some_and(|member| !member.is_participant())
     }
 
-    /// Whether a leader is found at the same place, with a vote, by both configurations.
+    /// Whether `leader` is a voter in `after` and its quorum addresses are unchanged.
     fn is_same_leader(leader: ServerId, before: &Membership, after: &Membership) -> bool {
         let Some(new) = after.members.get(&leader).filter(|member| member.is_participant()) else { return false };
         before.members.get(&leader).is_none_or(|old| {
@@ -44,7 +44,7 @@ impl Ensemble {
 }
 
 impl Replica {
-    /// A client wants the ensemble to be reconfigured: the pipeline has to know who could decide.
+    /// Before a `reconfig` request, gives the pipeline the configuration and the synchronized followers.
     pub(in crate::replica) fn show_quorum(&mut self, op: OpCode) {
         if op != OpCode::RECONFIG {
             return;
@@ -59,7 +59,7 @@ impl Replica {
         });
     }
 
-    /// Behind a request: a reconfiguration ends its batch, because others decide about what comes behind it.
+    /// Called after each request. A reconfiguration ends its batch, because later records need a different quorum.
     pub(in crate::replica) fn launch_reconfiguration(&mut self, now: Now) {
         if let Some(membership) = self.pipeline.take_reconfigured() {
             self.open.reconfiguration = Some(membership);
@@ -67,7 +67,7 @@ impl Replica {
         }
     }
 
-    /// The batch that leaves now proposes this configuration with its last record.
+    /// Registers the configuration proposed by the last record of the batch being launched.
     ///
     /// The proposal is sent while this server saves the configuration. If saving fails and the new configuration has no quorum without this
     /// server, the members that acknowledged it elect no leader until this server can save it.
@@ -84,8 +84,8 @@ impl Replica {
         let ensemble = self.ensemble.as_deref().expect("a learner has an ensemble");
         let (is_enabled, held) = (ensemble.reconfig_enabled, ensemble.options.membership.version);
         match read(text).filter(|_| is_enabled) {
-            // A transaction of long ago, which comes with what this server missed: another one holds by now. What NEWLEADER brings
-            // is the newest that there is, whatever this server had seen.
+            // Ignore an outdated reconfiguration received during catch-up. NEWLEADER's configuration always replaces
+            // the last seen one.
             Some(membership) if !is_awaited && membership.version <= held => {}
             Some(membership) => self.see(now, Some(Arc::new(membership))),
             None if is_enabled => {
@@ -161,7 +161,7 @@ impl Replica {
         Some(Arc::new(recovered))
     }
 
-    /// A configuration is the newest that was proposed, whatever was before; none if it is not newer than what holds.
+    /// Replaces the last seen configuration, or clears it if `membership` is not newer than the active one.
     pub(super) fn see(&mut self, now: Now, membership: Option<Arc<Membership>>) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members have configurations");
         let held = ensemble.options.membership.version;
@@ -173,7 +173,7 @@ impl Replica {
         }
     }
 
-    /// What this member has counts from now on, and is saved.
+    /// Passes the current configurations to the election and saves them.
     fn configure(&mut self, now: Now) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members have configurations");
         let (committed, last_seen) = (ensemble.options.membership.clone(), ensemble.options.last_seen.clone());
@@ -202,7 +202,7 @@ impl Replica {
         let ensemble = self.ensemble.as_deref_mut().expect("only members have configurations");
         ensemble.configuring =
             ensemble.configuring.checked_sub(1).expect("a configuration is saved that was asked for");
-        // Each time all of them are saved.
+        // Every save writes both configurations, so it makes up for earlier failures.
         ensemble.is_unsaved = false;
         if ensemble.configuring > 0 {
             return;
@@ -277,7 +277,7 @@ impl Replica {
         }
     }
 
-    /// The learner goes on when everything is saved.
+    /// Resumes the learner's synchronization once all configurations are saved.
     fn answer_awaited(&mut self, now: Now) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members have configurations");
         if ensemble.configuring == 0
@@ -287,7 +287,7 @@ impl Replica {
         }
     }
 
-    /// This configuration holds from now on, unless it is one of yesterday. The one before, if it changed members.
+    /// Activates a configuration unless it is outdated. Returns the previous one if the members changed.
     fn hold(&mut self, now: Now, membership: Arc<Membership>) -> Option<Arc<Membership>> {
         let ensemble = self.ensemble.as_deref_mut().expect("only members have configurations");
         let options = &mut ensemble.options;
@@ -305,12 +305,12 @@ impl Replica {
         is_changed.then_some(before)
     }
 
-    /// Another server knows a newer configuration that holds; the election has begun anew with it already.
+    /// Activates a newer committed configuration from another server's vote. The election already uses it.
     pub(super) fn configuration_learned(&mut self, now: Now, membership: Arc<Membership>) {
         self.hold(now, membership);
     }
 
-    /// What this leader proposed, or its predecessor, holds.
+    /// Activates a configuration that this leader or its predecessor proposed.
     pub(super) fn activate_as_leader(&mut self, now: Now, membership: Arc<Membership>, designated: ServerId) {
         let before = self.hold(now, membership.clone());
         let ensemble = self.ensemble.as_deref_mut().expect("a leader has an ensemble");
@@ -322,7 +322,7 @@ impl Replica {
             ensemble.designated = Some(designated);
             leading.is_retiring = true;
         } else if before.is_some_and(|before| !Ensemble::is_same_leader(my_id, &before, &membership)) {
-            // Nobody else could lead; but it is to be found elsewhere from now on.
+            // No other server could lead, but this one must move to its new address.
             ensemble.designated = Some(my_id);
             leading.is_configuration_saved = true;
             self.leave_when_saved(now, "the ensemble was reconfigured: this leader has a new address");
@@ -344,7 +344,7 @@ impl Replica {
         }
     }
 
-    /// The leader says that a configuration holds.
+    /// Activates a configuration on the leader's instruction.
     pub(super) fn activate_as_learner(&mut self, now: Now, text: &[u8], designated: Option<ServerId>) {
         let Some(membership) = read(text).map(Arc::new) else { return };
         self.report_older_configuration(&membership);
@@ -363,7 +363,7 @@ impl Replica {
         if !is_other_role && !is_other_leader {
             return;
         }
-        // Without a word about who leads, an election has to say.
+        // Without a designated leader, an election follows.
         ensemble.designated = designated;
         let why = "the ensemble was reconfigured: new leader or new role";
         if designated.is_none() {

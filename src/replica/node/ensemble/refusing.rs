@@ -25,22 +25,22 @@ use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
 use crate::tree::{Loss, Tree};
 
-/// How long a member that has refused a leader waits until it looks for one again: so long the first time, then twice as long each
-/// time, up to the longest, as each attempt costs the leader a whole state.
+/// Initial backoff after refusing a leader. It doubles up to `RETRY_MAX`, because each attempt costs the leader a
+/// snapshot.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 
 /// A leader was refused, and none has been followed since.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refusal {
-    /// It does not look for a leader before this; `None`: it looks.
+    /// When to look for a leader again. `None` once the wait is over.
     retry_at: Option<Instant>,
     /// The wait after the next refusal.
     next_wait: Duration,
 }
 
 impl Ensemble {
-    /// Whether its data was written by a server that stood alone.
+    /// Whether the local data was written by a standalone server.
     fn has_data_of_its_own(&self) -> bool {
         self.log_end > Zxid::ZERO && self.log_end.epoch().0 == 0
     }
@@ -66,7 +66,7 @@ impl Ensemble {
         if self.refusal.is_some() { LOST } else { self.log_end }
     }
 
-    /// Time has passed.
+    /// Ends the backoff if it has expired.
     pub(super) fn may_look_again(&mut self, now: Instant) {
         if let Some(refusal) = &mut self.refusal {
             refusal.retry_at.take_if(|at| now >= *at);
@@ -83,7 +83,8 @@ impl Replica {
         HistoryId(drawn.max(1))
     }
 
-    /// Saves the leader's history id. A member that joins within an epoch saves no epoch, with which the id would be saved.
+    /// Saves the leader's history id. It is normally saved with the epoch, but a member that rejoins within an epoch
+    /// saves none.
     pub(super) fn take_name_of_leader(&mut self) {
         let ensemble = self.ensemble.as_deref().expect("only members follow");
         let Role::Following(following) = &ensemble.role else { return };
@@ -98,7 +99,7 @@ impl Replica {
         self.ensemble.as_deref().is_some_and(Ensemble::has_refused)
     }
 
-    /// What the state of a leader of another history would delete.
+    /// The local data that this snapshot would delete, if the leader has a different history.
     pub(super) fn loss_by(&self, state: &Tree) -> Option<Loss> {
         let following = self.followed().filter(|following| following.zab.is_of_another_history());
         following.and_then(|_| self.pipeline.view().loss_by(state.view()))
@@ -130,7 +131,7 @@ impl Replica {
         self.pipeline.view().loss_by(empty.view())
     }
 
-    /// Keeps what is here, tells the operator what to do, and leaves the ensemble alone.
+    /// Keeps the local data, logs instructions for the operator, and leaves the ensemble.
     pub(super) fn refuse(&mut self, now: Now, loss: &Loss) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members have a leader");
         let Role::Following(following) = &ensemble.role else { panic!("only a learner is sent a state") };

@@ -1,4 +1,4 @@
-//! What operators are told of the ensemble.
+//! Ensemble status for monitoring.
 
 use super::Role;
 use crate::ids::ServerId;
@@ -36,7 +36,7 @@ impl Replica {
                         is_observer: learner.observer,
                         is_synced: learner.synced,
                         acked: learner.acked,
-                        // Of the epoch it has acknowledged nothing yet: what was proposed in it is what it may lack.
+                        // A learner with no ACK in this epoch may lack all of the epoch's proposals.
                         lag: if learner.acked.epoch() == last.epoch() {
                             u64::from(last.counter().saturating_sub(learner.acked.counter()))
                         } else {

@@ -1,25 +1,28 @@
-//! What a leader lets a server do that no configuration names, and what it checks of those that say they are members.
+//! The leader's restrictions on *strangers* (servers that are in no configuration), and its checks on servers that
+//! claim to be members.
 //!
-//! Servers prove nothing to each other: like an Apache ensemble without quorum SASL or TLS, the quorum port needs a firewall. These rules limit
-//! the harm where it has none.
+//! Servers do not authenticate each other. As in an Apache ensemble without quorum SASL or TLS, the quorum port needs a
+//! firewall. These rules limit the damage if there is none.
 //!
-//! - Without `reconfigEnabled` only members follow.
-//! - With it, a server has to follow before `reconfig` adds it. The leader cannot check what such a server says about its clients, and the
-//!   server has been sent all ACLs, with the digests in them. So what its clients have proved does not count. A client with credentials is told
-//!   that its session has moved: it connects to another server.
-//! - Such a server can use only sessions that nobody else holds, and end only those that were created there. Otherwise it could take the
-//!   sessions, and so the locks, of all other clients.
-//! - With `zoo.quorum.acceptUnknown` it is trusted like a member, except that its clients are never super users.
+//! - Without `reconfigEnabled`, only members may follow.
+//! - With it, strangers may follow, because a server must follow before `reconfig` adds it. The leader cannot verify
+//!   the identities that a stranger forwards, and the stranger has received all ACLs, including their digests. So the
+//!   leader ignores these identities. A client with credentials gets "session moved" and connects to another server.
+//! - A stranger can use only sessions that have no other owner, and close only sessions that it created. Otherwise it
+//!   could take over the sessions, and thus the locks, of all other clients.
+//! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super
+//!   users.
 //!
-//! All of this is decided for each request by the newest configuration, also if that is only proposed. So it ends when `reconfig` adds the
-//! server, and begins when `reconfig` removes one.
+//! Each request is checked against the committed and the proposed configuration. So the restrictions end when
+//! `reconfig` adds the server, and begin when it removes the server.
 //!
-//! A member may connect from an address that its `server.N` line does not name: behind NAT, in Docker, with service names of Kubernetes and on
-//! machines with several addresses the two differ. So the line decides only if two servers with the same number connect from different
-//! addresses ([`Leading::is_taken`]):
+//! A member may connect from an address that is not in its `server.N` line: behind NAT, in Docker, with Kubernetes
+//! service names, or on a multi-homed host. So the line matters only if two servers with the same id connect from
+//! different addresses ([`Leading::is_taken`]):
 //!
-//! - A server at an address of the line takes the place of any other, at any time.
-//! - Any other server gets the place only if the member does not follow, and does not join from an address of the line.
+//! - A server at a configured address always replaces the other one.
+//! - A server at any other address is rejected if the connected one is following, or is joining from a configured
+//!   address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -36,7 +39,7 @@ use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{LearnerRank, Strangers};
 
 impl Ensemble {
-    /// What servers may do that no configuration names.
+    /// The policy for strangers.
     pub(super) const fn strangers(&self) -> Strangers {
         match (self.options.accept_unknown, self.reconfig_enabled) {
             (true, _) => Strangers::Accepted,
@@ -47,22 +50,23 @@ impl Ensemble {
 }
 
 impl Leading {
-    /// The server that a first packet names, if it follows or joins already from another address. A member that moves to another address has
-    /// ended its old connection, or is not heard there for a tick.
+    /// The server id in a first packet, if that id is already connected from another address. A member that really
+    /// moved has closed its old connection, or has been silent on it for a tick.
     pub(super) fn contested(&self, now: Instant, link: LinkId, greeting: &QuorumPacket) -> Option<ServerId> {
         let server = LearnerInfo::decode(greeting.data.as_deref()).server?;
         self.rival(now, link, server).map(|_| server)
     }
 
-    /// Where this server follows or joins already, if that is not the address of this link; and whether it follows.
+    /// The address from which `server` is already connected, if it differs from this link's, and whether that
+    /// connection is following.
     fn rival(&self, now: Instant, link: LinkId, server: ServerId) -> Option<(SocketAddr, bool)> {
         let (present, follows) = self.zab.present(now, server)?;
         let (peer, present) = (self.peer(link)?, self.peer(present)?);
         (peer.ip() != present.ip()).then_some((present, follows))
     }
 
-    /// Whether a learner may not have the number of this server, because another one has it. `configured`: the addresses of its `server.N`
-    /// line.
+    /// Whether to reject this link because another server uses its id. `configured` holds the addresses of the
+    /// `server.N` line.
     pub(super) fn is_taken(&self, now: Instant, link: LinkId, server: ServerId, configured: &[IpAddr]) -> bool {
         let Some((present, follows)) = self.rival(now, link, server) else { return false };
         let is_configured = |peer: SocketAddr| configured.contains(&peer.ip().to_canonical());
@@ -76,7 +80,7 @@ impl Leading {
         is_taken
     }
 
-    /// Tells the operator of a server that no configuration names, when it has said who it is.
+    /// Logs a warning if the server that has just identified itself is a stranger.
     pub(super) fn tell_stranger(&self, link: LinkId) {
         if let (Some(server), Some(peer)) = (self.zab.stranger(link), self.peer(link)) {
             tracing::warn!(server = server.0, %peer, "a server that is not in the configuration has connected and will receive all data");
@@ -93,7 +97,7 @@ impl Replica {
         }
     }
 
-    /// The server on this link, if no configuration names it, and whether the operator accepts such servers.
+    /// The server's id and the policy for strangers, if this link belongs to a stranger.
     fn stranger(&self, link: LinkId) -> Option<(ServerId, Strangers)> {
         match self.ensemble.as_deref() {
             Some(ensemble @ Ensemble { role: Role::Leading(leading), .. }) => {
@@ -108,8 +112,8 @@ impl Replica {
         self.stranger(link).is_some_and(|(_, strangers)| strangers != Strangers::Accepted)
     }
 
-    /// Takes from a request what the leader cannot believe. False if it is to be ignored: an answer would reach the client that holds the
-    /// session elsewhere.
+    /// Removes untrusted identities from a stranger's request. Returns false if the request must be dropped, because a
+    /// response would reach the session's real client on another server.
     pub(super) fn limit_stranger(&self, link: LinkId, learner: &mut LearnerRequest) -> bool {
         let Some((server, strangers)) = self.stranger(link) else { return true };
         if strangers == Strangers::Accepted {
@@ -148,7 +152,7 @@ impl Replica {
         matches!(self.ensemble.as_deref(), Some(Ensemble { role: Role::Leading(leading), .. }) if leading.zab.has_link(link))
     }
 
-    /// Whether a session's id is one of those that this server gives, and no member does.
+    /// Whether the session id has the prefix of `server`, and no member uses the same prefix.
     fn is_created_at(&self, server: ServerId, session: SessionId) -> bool {
         let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
         let options = &self.ensemble.as_deref().expect("only a leader has learners").options;
@@ -160,7 +164,7 @@ impl Replica {
     }
 }
 
-/// Whether it makes its client a super user, of everything or of SASL.
+/// Whether this identity is the global or the SASL super user.
 fn is_super(id: &Id<'_>) -> bool {
     id.scheme == "super" || id.scheme == "sasl" && id.id == "super"
 }

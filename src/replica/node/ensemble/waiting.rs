@@ -1,8 +1,8 @@
-//! What the clients of a learner wait for: requests that went to the leader, each session's in order.
+//! Per-session queues of the requests that a learner has forwarded to the leader.
 //!
-//! A write comes back as a committed transaction with the session and the number of its request; a `sync` comes back as a SYNC
-//! packet, in the order in which they were sent. An answer goes out only from the front of its session's line, so a client
-//! is answered in the order of its requests, whatever order the leader's answers come in (Apache's `CommitProcessor`).
+//! A write returns as a committed transaction with the request's session and cxid. A `sync` returns as a SYNC packet,
+//! in the order sent. Only the request at the front of a queue is answered. So a client gets its responses in request
+//! order, regardless of the order of the leader's responses (Apache's `CommitProcessor`).
 
 use std::collections::{HashMap, VecDeque};
 
@@ -17,24 +17,22 @@ use crate::wire::jute::Put;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_reply;
 
-/// A request under way.
+/// A pending request.
 #[derive(Debug)]
 pub(in crate::replica) struct Waiting {
-    /// Who asked.
     pub(in crate::replica) connection: ConnectionId,
-    /// The client's number for it.
     pub(in crate::replica) xid: Xid,
-    /// What for; [`OpCode::CREATE_SESSION`] stands for the handshake.
+    /// [`OpCode::CREATE_SESSION`] stands for the handshake.
     pub(in crate::replica) op: OpCode,
     /// Whether reads of the session wait for the state before this write.
     pub(in crate::replica) after_read: bool,
     /// When it went to the leader, if it did.
     pub(in crate::replica) sent: Option<Instant>,
-    /// Why its outcome will be an error, if this server knows that better than the leader.
+    /// The error to return, if this server knows a more precise one than the leader.
     pub(in crate::replica) refused: Option<ErrorCode>,
-    /// Of a multi: see [`create2s`](crate::wire::multi::create2s).
+    /// For a multi: see [`create2s`](crate::wire::multi::create2s).
     pub(in crate::replica) create2s: Vec<u32>,
-    /// The answer, if it is known and waits for those before it only.
+    /// The response, if it is ready and only waits for earlier requests.
     answer: Option<Answer>,
 }
 
@@ -42,7 +40,7 @@ pub(in crate::replica) struct Waiting {
 #[derive(Debug)]
 pub(in crate::replica) struct Answer {
     pub(in crate::replica) frame: Vec<u8>,
-    /// Whether the connection ends behind it.
+    /// Whether to close the connection after this response.
     pub(in crate::replica) close: bool,
 }
 
@@ -51,65 +49,64 @@ impl Waiting {
         Self { connection, xid, op, after_read: false, sent: None, refused: None, create2s: Vec::new(), answer: None }
     }
 
-    /// The same, gone to the leader.
+    /// Records when the request was forwarded.
     pub(in crate::replica) fn sent(mut self, now: Instant) -> Self {
         self.sent = Some(now);
         self
     }
 
-    /// The same with its answer.
+    /// Attaches a locally produced response.
     pub(in crate::replica) fn answered(mut self, frame: Vec<u8>, close: bool) -> Self {
         self.answer = Some(Answer { frame, close });
         self
     }
 }
 
-/// A `sync` under way.
+/// A pending `sync`.
 #[derive(Debug)]
 struct Sync {
     session: SessionId,
     connection: ConnectionId,
     xid: Xid,
-    /// What the answer repeats.
+    /// Echoed in the response.
     path: Option<String>,
 }
 
-/// The connection of what no client asked for.
+/// Placeholder connection for this server's own requests.
 const NOBODY: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 0 };
 
-/// All that wait.
+/// The pending requests of all sessions.
 #[derive(Default)]
 pub(in crate::replica) struct WaitingLines {
     lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
-    /// The connections of clients that came back to this server, until their sessions end.
+    /// The newest connection of each session resumed on this server, kept until the session ends.
     newest: HashMap<SessionId, ConnectionId, FixedState>,
-    /// The `sync` requests under way, in the order in which they went to the leader.
+    /// Pending `sync` requests in the order sent.
     syncs: VecDeque<Sync>,
 }
 
 impl WaitingLines {
-    /// One more at the end of its session's line.
     pub(in crate::replica) fn push(&mut self, session: SessionId, waiting: Waiting) {
         self.lines.entry(session).or_default().push_back(waiting);
     }
 
-    /// A `sync` at the end of its session's line; `path` is what its answer repeats.
+    /// Queues a client's `sync`. The response echoes `path`.
     pub(in crate::replica) fn push_sync(&mut self, session: SessionId, waiting: Waiting, path: Option<String>) {
         self.syncs.push_back(Sync { session, connection: waiting.connection, xid: waiting.xid, path });
         self.push(session, waiting);
     }
 
-    /// A `sync` of this server's own, in its place between those of clients.
+    /// Queues this server's own `sync`, in order with those of clients.
     pub(in crate::replica) fn push_own_sync(&mut self) {
         self.syncs.push_back(Sync { session: SessionId::NONE, connection: NOBODY, xid: Xid(0), path: None });
     }
 
-    /// The client of a session is back on this connection: what still comes over another is not taken.
+    /// Records a session's new connection. Requests on older connections are rejected from now on.
     pub(in crate::replica) fn moved(&mut self, session: SessionId, connection: ConnectionId) {
         self.newest.insert(session, connection);
     }
 
-    /// Whether the client of a session has come back over another connection than this.
+    /// Whether the session was resumed on a different connection.
     pub(in crate::replica) fn has_moved(&self, session: SessionId, connection: ConnectionId) -> bool {
         self.newest.get(&session).is_some_and(|newest| *newest != connection)
     }
@@ -119,7 +116,8 @@ impl WaitingLines {
         self.syncs.len()
     }
 
-    /// The oldest `sync` is back; everything through `zxid` is applied. Its session; [`SessionId::NONE`] for this server's own.
+    /// Completes the oldest `sync`, with everything up to `zxid` applied. Returns its session, or [`SessionId::NONE`]
+    /// for this server's own.
     pub(in crate::replica) fn sync_done(&mut self, zxid: Zxid) -> Option<SessionId> {
         let Sync { session, connection, xid, path } = self.syncs.pop_front()?;
         if session == SessionId::NONE {
@@ -136,18 +134,18 @@ impl WaitingLines {
         Some(session)
     }
 
-    /// The request of which this transaction is the outcome, if it came over this server and everything before it is answered.
+    /// The request that produced this transaction, if it is at the front of the session's queue.
     pub(in crate::replica) fn front(&self, session: SessionId, cxid: i32) -> Option<&Waiting> {
         let front = self.lines.get(&session)?.front()?;
         (front.answer.is_none() && front.op != OpCode::SYNC && front.xid.0 == cxid).then_some(front)
     }
 
-    /// The request to end this session, if it came over this server.
+    /// The session's pending `closeSession`, if any.
     pub(in crate::replica) fn end_of(&self, session: SessionId) -> Option<&Waiting> {
         self.lines.get(&session)?.iter().find(|waiting| waiting.op == OpCode::CLOSE_SESSION)
     }
 
-    /// Takes it out.
+    /// Removes the session's oldest request.
     pub(in crate::replica) fn pop(&mut self, session: SessionId) -> Option<Waiting> {
         let line = self.lines.get_mut(&session)?;
         let front = line.pop_front();
@@ -162,7 +160,7 @@ impl WaitingLines {
         self.lines.contains_key(&session)
     }
 
-    /// The next answer that waits for nothing any longer.
+    /// Removes the session's oldest request if its response is ready.
     pub(in crate::replica) fn pop_answered(&mut self, session: SessionId) -> Option<(Waiting, Answer)> {
         self.lines.get(&session)?.front()?.answer.as_ref()?;
         let mut waiting = self.pop(session).expect("there is a front");
@@ -170,12 +168,12 @@ impl WaitingLines {
         Some((waiting, answer))
     }
 
-    /// What this session waits for is of no use to anybody any more.
+    /// Drops the session's pending requests, but remembers its newest connection.
     pub(in crate::replica) fn forget_requests(&mut self, session: SessionId) {
         self.lines.remove(&session);
     }
 
-    /// Nothing more of this session will come back: its line is forgotten, its syncs keep their places.
+    /// Drops a session that will get no more responses. Its syncs stay queued, so that later SYNC packets still match.
     pub(in crate::replica) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
         self.newest.remove(&session);
@@ -193,7 +191,7 @@ mod tests {
         Waiting::new(CONNECTION, Xid(xid), op)
     }
 
-    /// 1863, 4537: a client is answered in the order of its requests, whichever answer is there first, and none is forgotten.
+    /// ZOOKEEPER-1863, ZOOKEEPER-4537: every request is answered, in request order, whichever response is ready first.
     #[test]
     fn zookeeper_1863_4537_answers_go_out_in_the_order_of_the_requests() {
         let mut lines = WaitingLines::default();
