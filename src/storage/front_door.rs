@@ -168,8 +168,9 @@ impl Storage {
     /// The newest data and stat of a znode.
     ///
     /// # Errors
-    /// [`OperationError::NoNode`].
+    /// [`OperationError::NoNode`], or the error of an earlier write that failed on the disk.
     pub fn get(&self, path: &str) -> Result<(&[u8], Stat), OperationError> {
+        self.check_not_failed()?;
         match self.tree.view().znode(path) {
             Some(znode) => Ok((znode.data().unwrap_or_default(), znode.stat())),
             None => Err(OperationError::NoNode(path.to_owned())),
@@ -179,12 +180,18 @@ impl Storage {
     /// The names of a znode's children, sorted.
     ///
     /// # Errors
-    /// [`OperationError::NoNode`].
+    /// [`OperationError::NoNode`], or the error of an earlier write that failed on the disk.
     pub fn children(&self, path: &str) -> Result<Vec<&str>, OperationError> {
+        self.check_not_failed()?;
         let znode = self.tree.view().znode(path).ok_or_else(|| OperationError::NoNode(path.to_owned()))?;
         let mut names: Vec<&str> = znode.children().collect();
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// After a failed write, the tree may contain a change that is not durable.
+    fn check_not_failed(&self) -> Result<(), StorageError> {
+        self.failed.clone().map_or(Ok(()), Err)
     }
 
     /// Creates a znode that has `version` from the start; its parent must exist.
@@ -193,6 +200,7 @@ impl Storage {
     /// See [`OperationError`]. Durability is guaranteed only on success.
     pub fn create(&mut self, path: &str, data: &[u8], version: i32) -> Result<Stat, OperationError> {
         let parent = check_path(path)?;
+        self.check_not_failed()?;
         let view = self.tree.view();
         let parent = view.znode(parent).ok_or_else(|| OperationError::NoNode(parent.to_owned()))?;
         if view.znode(path).is_some() {
@@ -272,9 +280,7 @@ impl Storage {
     /// Commits a transaction: reserves space, applies it to the tree, then writes it. The tree changes before the
     /// write, because the record contains its digest. If the write fails, this storage has failed anyway.
     fn change(&mut self, op: OpCode, txn: Txn<'_>) -> Result<(), OperationError> {
-        if let Some(error) = &self.failed {
-            return Err(error.clone().into());
-        }
+        self.check_not_failed()?;
         let zxid = self.tree.view().zxid().next();
         let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: (self.clock)(), op };
         let digest = self.tree.options().digest_enabled.then_some(TxnDigest { version: TxnDigest::VERSION, tree: 0 });
@@ -480,6 +486,10 @@ mod tests {
         disk.fail_sync(1);
         assert!(matches!(storage.create("/b", b"", 0), Err(OperationError::Failed(_))));
         assert!(matches!(storage.create("/c", b"", 0), Err(OperationError::Failed(_))));
+        // No answer shows the znode that may not be durable.
+        assert!(matches!(storage.get("/b"), Err(OperationError::Failed(_))));
+        assert!(matches!(storage.children("/"), Err(OperationError::Failed(_))));
+        assert!(matches!(storage.create("/b", b"", 0), Err(OperationError::Failed(_))));
         assert!(open(&disk.restart()).get("/a").is_ok());
     }
 }
