@@ -365,11 +365,15 @@ fn read_markers(disk: &mut dyn Disk, entries: &[FileEntry]) -> Result<Markers, S
 /// Reads up to `len` bytes of a file from `offset`; fewer if it ends before.
 pub(crate) fn read_range(disk: &mut dyn Disk, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, StorageError> {
     let file = disk.open(name)?;
-    let mut bytes = vec![0; len];
-    let result = read_full(disk, file, offset, &mut bytes);
+    let result = disk.len(file).and_then(|file_len| {
+        // `len` may be a generous limit, which a process under `ulimit -v` cannot allocate.
+        let mut bytes = vec![0; file_len.saturating_sub(offset).min(len as u64) as usize];
+        let read = read_full(disk, file, offset, &mut bytes)?;
+        bytes.truncate(read);
+        Ok(bytes)
+    });
     disk.close(file);
-    bytes.truncate(result?);
-    Ok(bytes)
+    Ok(result?)
 }
 
 /// Reads until the buffer is full or the file ends.
@@ -787,6 +791,15 @@ impl Replay<'_> {
 mod tests {
     use super::*;
     use crate::storage::sim_disk::SimDisk;
+
+    #[test]
+    fn a_read_allocates_no_more_than_the_file_has() {
+        let mut disk = SimDisk::with_files([("file".to_owned(), vec![7; 100])]);
+        for (offset, len) in [(0, 100), (60, 40), (200, 0)] {
+            let bytes = read_range(&mut disk, "file", offset, SEGMENT_LEN_MAX as usize).expect("the file exists");
+            assert_eq!((bytes.capacity(), bytes), (len, vec![7; len]));
+        }
+    }
 
     #[test]
     fn a_link_behind_the_end_of_any_segment_is_not_believed() {
