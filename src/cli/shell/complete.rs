@@ -29,7 +29,7 @@ impl Completer {
 
 /// Returns the start of the word that ends at the cursor, and its completions.
 fn candidates(line: &str, children: impl FnOnce(&str) -> Vec<String>) -> (usize, Vec<String>) {
-    let start = line.rfind(char::is_whitespace).map_or(0, |at| at + 1);
+    let start = line.trim_end_matches(|c: char| !c.is_whitespace()).len();
     let word = &line[start..];
     let mut found: Vec<String> = if let Some(slash) = word.rfind('/').filter(|_| word.starts_with('/')) {
         // Only the root ends in a slash.
@@ -98,6 +98,7 @@ mod tests {
     fn commands_complete() {
         assert_eq!(complete("getA"), (0, vec!["getAcl".to_owned(), "getAllChildrenNumber".to_owned()]));
         assert_eq!(complete("set /a").0, 4);
+        assert_eq!(complete("set\u{a0}/a").0, 5, "a space of two bytes");
     }
 
     #[test]
