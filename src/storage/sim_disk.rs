@@ -12,15 +12,16 @@
 //! handle receives only its own completions. When a handle is dropped, its operations in flight may or may not take
 //! effect, as with a killed process.
 
-use std::collections::BTreeMap;
+mod sparse;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use self::sparse::{SECTOR_LEN, Sparse};
 use super::disk::{
     BLOCK_LEN, Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took, UNDER_WAY_MAX,
 };
-
-const SECTOR_LEN: usize = 512;
 
 /// A simulated device with one directory.
 #[derive(Debug)]
@@ -136,11 +137,11 @@ impl NameChange {
 #[derive(Clone, Debug, Default)]
 struct Inode {
     /// The contents that a running process reads.
-    bytes: Vec<u8>,
+    bytes: Sparse,
     /// The contents known to be durable.
-    synced: Vec<u8>,
+    synced: Sparse,
     /// Sector numbers that differ, or may differ, from the medium.
-    dirty: BTreeMap<usize, ()>,
+    dirty: Vec<usize>,
     /// Bytes before this offset may have been written, even if only with zeros, since the file was created or loaded.
     written: usize,
 }
@@ -148,53 +149,35 @@ struct Inode {
 impl Inode {
     fn write(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
-        if self.bytes.len() < end {
-            self.bytes.resize(end, 0);
-        }
-        self.bytes[offset..end].copy_from_slice(bytes);
+        self.bytes.write(offset, bytes);
         self.written = self.written.max(end);
-        for sector in offset / SECTOR_LEN..end.div_ceil(SECTOR_LEN) {
-            self.dirty.insert(sector, ());
-        }
+        self.dirty.extend(offset / SECTOR_LEN..end.div_ceil(SECTOR_LEN));
     }
 
     /// Whether the range was written, not just preallocated.
     fn holds(&self, offset: usize, len: usize) -> bool {
-        let there = self.bytes.get(offset..).unwrap_or_default();
-        offset < self.written || there.iter().take(len).any(|byte| *byte != 0)
+        offset < self.written || self.bytes.has_data(offset, len)
     }
 
     fn sync(&mut self) {
-        self.synced.resize(self.bytes.len(), 0);
-        for &sector in self.dirty.keys() {
-            let start = sector * SECTOR_LEN;
-            let end = (start + SECTOR_LEN).min(self.bytes.len());
-            if start < end {
-                self.synced[start..end].copy_from_slice(&self.bytes[start..end]);
-            }
+        self.synced.resize(self.bytes.len());
+        for sector in self.dirty.drain(..) {
+            self.synced.copy_sector(&self.bytes, sector);
         }
-        self.dirty.clear();
     }
 
     /// The bytes after a power failure.
-    fn after_cut(&self, random: &mut u64) -> Vec<u8> {
+    fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
         // All, none or some of the sectors: the extremes are as likely as the rest.
         let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
         if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
-            bytes.resize(self.bytes.len(), 0);
+            bytes.resize(self.bytes.len());
         }
-        for &sector in self.dirty.keys() {
-            let start = sector * SECTOR_LEN;
-            let end = (start + SECTOR_LEN).min(self.bytes.len());
-            if start >= end || draw(random) % 4 >= odds {
-                continue;
+        for &sector in self.dirty.iter().collect::<BTreeSet<_>>() {
+            if sector * SECTOR_LEN < self.bytes.len() && draw(random) % 4 < odds {
+                bytes.copy_sector(&self.bytes, sector);
             }
-            if bytes.len() < end {
-                // Only sectors within the length that survived.
-                continue;
-            }
-            bytes[start..end].copy_from_slice(&self.bytes[start..end]);
         }
         bytes
     }
@@ -223,6 +206,10 @@ impl SimDisk {
 
     /// A disk that holds these files durably.
     pub fn with_files(files: impl IntoIterator<Item = (String, Vec<u8>)>) -> Self {
+        Self::with_contents(files.into_iter().map(|(name, bytes)| (name, Sparse::of(&bytes))))
+    }
+
+    fn with_contents(files: impl Iterator<Item = (String, Sparse)>) -> Self {
         let disk = Self::new(1);
         let mut device = disk.device();
         for (name, bytes) in files {
@@ -243,7 +230,7 @@ impl SimDisk {
     /// The files as a running process sees them.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let device = self.device();
-        device.names.iter().map(|(name, inode)| (name.clone(), device.inodes[inode].bytes.clone())).collect()
+        device.names.iter().map(|(name, inode)| (name.clone(), device.inodes[inode].bytes.to_vec())).collect()
     }
 
     /// Number of operations so far.
@@ -298,7 +285,7 @@ impl SimDisk {
             let bytes = inodes.get(&inode).map(|inode| inode.after_cut(&mut random)).unwrap_or_default();
             (name, bytes)
         });
-        Self::with_files(files.collect::<Vec<_>>())
+        Self::with_contents(files)
     }
 
     /// The disk after the process was killed without a power failure. All written data survives.
@@ -358,7 +345,9 @@ impl SimDisk {
         let mut device = self.device();
         let inode = device.names[name];
         let inode = device.inodes.get_mut(&inode).expect("a named inode exists");
-        change(&mut inode.bytes);
+        let mut bytes = inode.bytes.to_vec();
+        change(&mut bytes);
+        inode.bytes = Sparse::of(&bytes);
         inode.synced = inode.bytes.clone();
         inode.dirty.clear();
     }
@@ -509,10 +498,7 @@ impl Device {
             }
             Operation::Read { offset, block } => {
                 self.begin("read", &name, *offset)?;
-                let bytes = &self.inodes[&inode].bytes;
-                let start = usize::try_from(*offset).unwrap_or(usize::MAX).min(bytes.len());
-                let len = block.len().min(bytes.len() - start);
-                block.bytes_mut()[..len].copy_from_slice(&bytes[start..start + len]);
+                let len = self.inodes[&inode].bytes.read(*offset, block.bytes_mut());
                 block.bytes_mut()[len..].fill(0);
                 Ok(())
             }
@@ -544,7 +530,7 @@ impl Disk for SimDisk {
         }
         let inode = device.next_inode;
         device.next_inode += 1;
-        device.inodes.insert(inode, Inode { bytes: vec![0; len as usize], ..Inode::default() });
+        device.inodes.insert(inode, Inode { bytes: Sparse::zeroed(len as usize), ..Inode::default() });
         device.names.insert(name.to_owned(), inode);
         device.name_changes.push(NameChange::Link(name.to_owned(), inode));
         Ok(device.opened(inode, name))
@@ -587,11 +573,7 @@ impl Disk for SimDisk {
     fn read(&mut self, file: FileId, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
         let device = self.device();
         let (inode, _) = device.file(file);
-        let bytes = &device.inodes[&inode].bytes;
-        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-        let len = buffer.len().min(bytes.len() - start);
-        buffer[..len].copy_from_slice(&bytes[start..start + len]);
-        Ok(len)
+        Ok(device.inodes[&inode].bytes.read(offset, buffer))
     }
 
     fn rename(&mut self, source: &str, target: &str) -> Result<(), DiskError> {

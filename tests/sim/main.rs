@@ -32,6 +32,7 @@ mod linear;
 mod model;
 mod network;
 mod plan;
+mod queue;
 mod random;
 mod run;
 mod runner;

@@ -14,6 +14,7 @@ use crate::ledger::Ledger;
 use crate::linear::Call;
 use crate::network::{End, Life, Machine, Network, Piece, StreamId};
 use crate::plan::{Plan, Wipe};
+use crate::queue::Queue;
 use crate::random::{Random, mix};
 use crate::server::Server;
 
@@ -242,7 +243,7 @@ pub struct World {
     /// True time, microseconds.
     pub now: u64,
     moment: u64,
-    queue: BTreeMap<(u64, u64), Due>,
+    queue: Queue<Due>,
     pub random: Random,
     /// Where reconfigurations are cut.
     pub cuts: Random,
@@ -281,7 +282,7 @@ impl World {
         let mut world = Self {
             now: 0,
             moment: 0,
-            queue: BTreeMap::new(),
+            queue: Queue::default(),
             servers,
             network: Network::default(),
             clients,
@@ -375,11 +376,10 @@ impl World {
 
     /// The next thing that is due until `end`. False if there is none.
     fn step(&mut self, end: u64) -> bool {
-        let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= end) else {
+        let Some(((at, moment), due)) = self.queue.pop_until(end) else {
             self.now = end;
             return false;
         };
-        let ((at, moment), due) = entry.remove_entry();
         self.now = at;
         if let Some((server, life)) = due.process(&self.network) {
             let own = &self.servers[server];
@@ -447,7 +447,7 @@ impl World {
             self.push_piece(stream, side, Piece::Bytes(front.to_vec()));
             rest = back;
         }
-        let rest = rest.to_vec();
+        let rest = if rest.len() == bytes.len() { bytes } else { rest.to_vec() };
         self.push_piece(stream, side, Piece::Bytes(rest));
     }
 
