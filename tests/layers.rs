@@ -1,11 +1,12 @@
-//! The house rules as a test: a room uses rooms on lower floors only, and what could make the cores unrepeatable (clocks,
-//! files, sockets, randomly seeded maps) appears only in the rooms that are listed for it.
+//! Enforces the structure of the crate: a module uses only modules of lower layers. Sources of nondeterminism (clocks,
+//! files, sockets, randomly seeded maps) and `unsafe` appear only in the modules listed here.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Room and floor. A room may name rooms on lower floors only.
-const FLOORS: &[(&str, u8)] = &[
+/// Each top-level module and its layer. Keep `src/lib.rs` and `src/guide/architecture.md` in sync with this list.
+const LAYERS: &[(&str, u8)] = &[
+    ("guide", 0),
     ("ids", 0),
     ("time", 0),
     ("wire", 1),
@@ -24,11 +25,10 @@ const FLOORS: &[(&str, u8)] = &[
     ("tls", 4),
     ("server", 5),
     ("config", 6),
-    // The command line stands on the configuration that it reads.
     ("cli", 7),
 ];
 
-/// Words that may appear only in the rooms listed: this keeps the cores replayable from a seed.
+/// Names that only the listed modules may use, so that the simulator can replay the state machines from a seed.
 const CONFINED: &[(&str, &[&str])] = &[
     ("glommio::", &["rt"]),
     ("io_uring::", &["rt"]),
@@ -45,10 +45,10 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("rand::", &[]),
 ];
 
-/// Rooms (or files) that may hold `unsafe`, each block with its proof (clippy asks for it).
+/// Modules that may contain `unsafe`. Clippy requires a safety comment on each block.
 const UNSAFE: &[&str] = &["rt", "tree/map"];
 
-/// The product's part of a source file: everything before its unit tests, without comments.
+/// The numbered lines of a source file before its unit tests, without comments.
 fn product_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -76,8 +76,8 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Every source file with its room and its path below `src`.
-fn house() -> Vec<(String, String, String)> {
+/// The top-level module, the path relative to `src` and the text of every source file.
+fn source_files() -> Vec<(String, String, String)> {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
     sources(&src, &mut files);
@@ -85,75 +85,76 @@ fn house() -> Vec<(String, String, String)> {
     files
         .into_iter()
         .map(|path| {
-            let below = path.strip_prefix(&src).expect("found below src").to_string_lossy().into_owned();
-            let room = below.split('/').next().expect("a path has a first part").trim_end_matches(".rs").to_owned();
-            (room, below, fs::read_to_string(&path).expect("a source file can be read"))
+            let file = path.strip_prefix(&src).expect("the file is in src").to_string_lossy().into_owned();
+            let module = file.split('/').next().expect("a path has a first part").trim_end_matches(".rs").to_owned();
+            (module, file, fs::read_to_string(&path).expect("a source file can be read"))
         })
         .collect()
 }
 
 #[test]
-fn rooms_use_lower_floors_only() {
-    let floor = |room: &str| FLOORS.iter().find(|(name, _)| *name == room).map(|(_, floor)| *floor);
-    let mut faults = Vec::new();
+fn modules_use_lower_layers_only() {
+    let layer = |module: &str| LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer);
+    let mut violations = Vec::new();
     let mut files_seen = 0;
-    for (room, below, text) in house() {
-        if room == "lib" || room == "main" {
+    for (module, file, text) in source_files() {
+        if module == "lib" || module == "main" {
             continue;
         }
         files_seen += 1;
-        let own = floor(&room).unwrap_or_else(|| panic!("{below}: a room that is on no floor: {room}"));
+        let own = layer(&module).unwrap_or_else(|| panic!("{file}: add module {module} to LAYERS"));
         for (number, line) in product_lines(&text) {
-            for (other, other_floor) in FLOORS {
+            for (other, other_layer) in LAYERS {
                 let names_it =
                     line.contains(&format!("crate::{other}::")) || line.contains(&format!("crate::{other};"));
-                if *other != room && names_it && *other_floor >= own {
-                    faults.push(format!("{below}:{number}: {room} (floor {own}) names {other} (floor {other_floor})"));
+                if *other != module && names_it && *other_layer >= own {
+                    violations
+                        .push(format!("{file}:{number}: {module} (layer {own}) uses {other} (layer {other_layer})"));
                 }
             }
         }
     }
     assert!(files_seen > 20, "only {files_seen} source files were found");
-    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
 #[test]
-fn what_breaks_replay_stays_in_its_rooms() {
-    let mut faults = Vec::new();
-    for (room, below, text) in house() {
+fn nondeterminism_stays_in_listed_modules() {
+    let mut violations = Vec::new();
+    for (module, file, text) in source_files() {
         for (number, line) in product_lines(&text) {
-            for (word, rooms) in CONFINED {
-                if line.contains(word) && !rooms.contains(&room.as_str()) {
-                    faults.push(format!("{below}:{number}: `{word}` in {room}; it may appear in {rooms:?}"));
+            for (word, modules) in CONFINED {
+                if line.contains(word) && !modules.contains(&module.as_str()) {
+                    violations.push(format!("{file}:{number}: `{word}` in {module}; it may appear in {modules:?}"));
                 }
             }
         }
     }
-    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
 #[test]
-fn unsafe_stays_in_its_rooms() {
-    let mut faults = Vec::new();
-    for (_, below, text) in house() {
+fn unsafe_stays_in_listed_modules() {
+    let mut violations = Vec::new();
+    for (_, file, text) in source_files() {
         for (number, line) in product_lines(&text) {
             let is_code = line.contains("unsafe {") || line.contains("unsafe fn") || line.contains("unsafe impl");
-            if is_code && !UNSAFE.iter().any(|place| below.starts_with(place)) {
-                faults.push(format!("{below}:{number}: unsafe"));
+            if is_code && !UNSAFE.iter().any(|place| file.starts_with(place)) {
+                violations.push(format!("{file}:{number}: unsafe"));
             }
         }
     }
-    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
 #[test]
 fn files_are_of_readable_length() {
-    // The main state machines attract mass; a file that grows past this wants another room.
+    // Split a longer file by topic. Comments do not count, so that the limit never discourages documentation.
     const LINES_MAX: usize = 900;
-    let long: Vec<_> = house()
+    let long: Vec<_> = source_files()
         .into_iter()
-        .map(|(_, below, text)| (below, text.lines().count()))
+        .map(|(_, file, text)| (file, text.lines().filter(|line| !line.trim_start().starts_with("//")).count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .collect();
-    assert!(long.is_empty(), "{long:?}");
+    assert!(long.is_empty(), "files with more than {LINES_MAX} lines, not counting comments: {long:?}");
 }
