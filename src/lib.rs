@@ -1,23 +1,55 @@
-//! `zoo_server`: a coordination server that every ZooKeeper client can use unchanged.
+//! A coordination server for Linux that every Apache ZooKeeper client can use unchanged.
 //!
-//! The crate is a house of rooms on floors; a room uses rooms on lower floors only, and rooms on one floor meet on
-//! the floor above (`tests/floors.rs` holds this):
+//! The library has two entry points:
 //!
-//! | floor | rooms | |
+//! - [`ZookeeperServer`] runs a server or an ensemble inside your process.
+//! - [`Storage`] is a durable tree of znodes without a network.
+//!
+//! ```
+//! use zoo_server::ZookeeperServer;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let directory = tempfile::tempdir()?;
+//! let mut server = ZookeeperServer::new(directory.path());
+//! server.start()?;
+//! server.create("/config", b"one")?;
+//!
+//! // Acknowledged writes survive a crash.
+//! server.crash();
+//! server.start()?;
+//! assert_eq!(server.get("/config")?.0, b"one");
+//! server.stop();
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guides
+//!
+//! - To run the `zoo-server` binary: [`guide::operating`], [`guide::configuration`] and [`guide::monitoring`].
+//! - To replace Apache ZooKeeper: [`guide::migrating`] and [`guide::compatibility`].
+//! - To change the code: [`guide::architecture`] and [`guide::contributing`].
+//! - To upgrade: [`guide::changelog`].
+//!
+//! # Modules and layers
+//!
+//! A module may use only modules of lower layers. `tests/layers.rs` enforces this rule.
+//!
+//! | Layer | Modules | Responsibility |
 //! |---|---|---|
-//! | 7 | [`cli`] | the command line, the shell, the load generator, the dump tools |
-//! | 6 | [`config`] | the operator's words into the options of the rooms |
-//! | 5 | [`server`] | shards, connections, the log thread; the embedding API |
-//! | 4 | [`replica`], [`admin`], [`rt`], [`tls`] | the node as one state machine; answers as text; glommio and io_uring; TLS |
-//! | 3 | [`storage`], [`pipeline`], [`election`], [`zab`] | log, snapshots, recovery; a request into a transaction; votes; broadcast |
-//! | 2 | [`tree`], [`session`], [`watch`], [`quorum`], [`latency`] | what a transaction changes; who decides; how long it takes |
-//! | 1 | [`wire`] | every byte that crosses a boundary |
-//! | 0 | [`ids`], [`time`] | zxid, session and server ids; instants as plain numbers |
+//! | 7 | [`cli`] | Command line, shell, load generator and inspection tools |
+//! | 6 | [`config`] | Turns `zoo.cfg` and flags into the options of the other modules |
+//! | 5 | [`server`] | Shards, connections, log thread and embedding API |
+//! | 4 | [`replica`], [`admin`], [`rt`], [`tls`] | The server's state machine; four-letter commands; runtime; TLS |
+//! | 3 | [`storage`], [`pipeline`], [`election`], [`zab`] | Log and snapshots; requests; leader election; replication |
+//! | 2 | [`tree`], [`session`], [`watch`], [`quorum`], [`latency`] | Znodes; sessions; watches; members; histograms |
+//! | 1 | [`wire`] | Encoding of messages and transactions |
+//! | 0 | [`ids`], [`time`], [`guide`] | Zxids, session and server ids; instants; documentation |
 
 pub mod admin;
 pub mod cli;
 pub mod config;
 pub mod election;
+pub mod guide;
 pub mod ids;
 pub mod latency;
 pub mod pipeline;
@@ -33,3 +65,6 @@ pub mod tree;
 pub mod watch;
 pub mod wire;
 pub mod zab;
+
+pub use server::ZookeeperServer;
+pub use storage::Storage;

@@ -10,7 +10,7 @@ ALL = ("conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "
 EXACT = ("zk_znode_count", "zk_watch_count", "zk_ephemerals_count", "zk_approximate_data_size",
          "zk_num_alive_connections", "zk_server_state", "zk_outstanding_requests", "zk_global_sessions",
          "zk_local_sessions", "zk_peer_state", "zk_read_only", "zk_auth_failed_count", "zk_pending_session_queue")
-# What operators look at (reference 1.10, and what mntr showed before there were metrics); the rest is recorded apart.
+# Metrics that dashboards use ("Metric names" in src/guide/compatibility.md). The others are recorded separately.
 WATCHED = EXACT + (
     "zk_version", "zk_avg_latency", "zk_min_latency", "zk_max_latency", "zk_packets_received", "zk_packets_sent",
     "zk_open_file_descriptor_count", "zk_max_file_descriptor_count", "zk_uptime", "zk_last_client_response_size",
