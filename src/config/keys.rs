@@ -316,6 +316,31 @@ mod tests {
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }
 
+    /// Keys that have an effect but are not in `ACTS`, because `effect` matches them separately.
+    const FAMILIES: &[&str] = &["server.N", "group.N", "weight.N", "authProvider.N", "superUser", "superUser.N"];
+
+    /// The first column of every table in the configuration guide.
+    fn documented_keys() -> Vec<&'static str> {
+        let guide = include_str!("../guide/configuration.md");
+        guide.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect()
+    }
+
+    #[test]
+    fn the_guide_lists_every_key_with_an_effect_once() {
+        let documented = documented_keys();
+        for key in ACTS.iter().chain(FAMILIES) {
+            let rows = documented.iter().filter(|other| *other == key).count();
+            assert_eq!(rows, 1, "src/guide/configuration.md needs exactly one row for {key}");
+        }
+    }
+
+    #[test]
+    fn the_guide_lists_only_keys_with_an_effect() {
+        for key in documented_keys() {
+            assert_eq!(effect(key), Effect::Acts, "src/guide/configuration.md lists {key}, which has no effect");
+        }
+    }
+
     #[test]
     fn a_misspelt_key_is_unknown() {
         assert_eq!(effect("snapcount"), Effect::None(NoticeKind::Unknown));
