@@ -350,19 +350,24 @@ fn save_history(disk: &mut dyn Disk, history: HistoryId) -> Result<(), StorageEr
     if read_history(disk)? == history {
         return Ok(());
     }
-    let unnamed = temporary(HISTORY_NAME);
-    remove(disk, &unnamed)?;
-    let file = disk.create(&unnamed, BLOCK_LEN as u64)?;
     let mut block = BlockBuf::zeroed(BLOCK_LEN);
     let bytes = block.bytes_mut();
     bytes[..8].copy_from_slice(HISTORY_MAGIC);
     put_u64(bytes, 8, history.0);
     let crc = crc32fast::hash(&bytes[..16]);
     put_u32(bytes, 16, crc);
+    replace_file(disk, HISTORY_NAME, block)
+}
+
+/// Replaces a small file atomically and durably. The disk must be idle.
+pub(super) fn replace_file(disk: &mut dyn Disk, name: &str, block: BlockBuf) -> Result<(), StorageError> {
+    let unnamed = temporary(name);
+    remove(disk, &unnamed)?;
+    let file = disk.create(&unnamed, block.len() as u64)?;
     let written = perform_now(disk, file, Operation::Write { offset: 0, block, durable: true });
     disk.close(file);
     written?;
-    disk.rename(&unnamed, HISTORY_NAME)?;
+    disk.rename(&unnamed, name)?;
     Ok(disk.sync_directory()?)
 }
 

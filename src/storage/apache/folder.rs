@@ -423,10 +423,7 @@ impl Replay<'_> {
             self.gap = self.gap.or(Some(last));
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
         }
-        self.applied.transaction(&txn);
-        if let Some(change) = KeyChange::of_record(record.payload) {
-            self.applied.tree.change_session_key(change);
-        }
+        self.applied.transaction(&txn, record.payload);
         Ok(())
     }
 }

@@ -21,8 +21,7 @@
 
 use super::folder::{self, LogEnd};
 use crate::ids::{Epoch, Zxid};
-use crate::storage::core::perform_now;
-use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, Operation};
+use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk};
 use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
@@ -30,7 +29,6 @@ use crate::storage::log::read::read_range;
 
 /// The file's name.
 pub const NAME: &str = "origin";
-const TEMPORARY_NAME: &str = "origin.tmp";
 const MAGIC: &[u8; 8] = b"zoorigin";
 const VERSION: u32 = 1;
 const CRC: usize = 76;
@@ -206,16 +204,7 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     }
     let crc = crc32fast::hash(&bytes[..CRC]);
     put_u32(bytes, CRC, crc);
-    match disk.remove(TEMPORARY_NAME) {
-        Ok(()) | Err(DiskError::NotFound { .. }) => {}
-        Err(error) => return Err(error.into()),
-    }
-    let file = disk.create(TEMPORARY_NAME, BLOCK_LEN as u64)?;
-    let written = perform_now(disk, file, Operation::Write { offset: 0, block, durable: true });
-    disk.close(file);
-    written?;
-    disk.rename(TEMPORARY_NAME, NAME)?;
-    Ok(disk.sync_directory()?)
+    epochs::replace_file(disk, NAME, block)
 }
 
 /// Notes that our folder counts beside Apache's. A member keeps the promises of both servers. With `in_doubt`, Apache's server may have

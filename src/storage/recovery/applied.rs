@@ -38,15 +38,13 @@ impl Applied {
             if txn.header.zxid != record.zxid {
                 return Err(unusable(format!("its header says {}", txn.header.zxid)));
             }
-            self.transaction(&txn);
-            if let Some(change) = KeyChange::of_record(record.payload) {
-                self.tree.change_session_key(change);
-            }
+            self.transaction(&txn, record.payload);
         }
         Ok(())
     }
 
-    pub(in crate::storage) fn transaction(&mut self, record: &TxnRecord<'_>) {
+    /// Applies `record`, which was decoded from `payload`.
+    pub(in crate::storage) fn transaction(&mut self, record: &TxnRecord<'_>, payload: &[u8]) {
         self.changes.clear();
         self.tree.apply(&record.header, &record.txn, &mut self.changes);
         match record.txn {
@@ -67,6 +65,9 @@ impl Applied {
         {
             let (count, first) = self.digest_mismatches;
             self.digest_mismatches = (count + 1, first.or(Some(record.header.zxid)));
+        }
+        if let Some(change) = KeyChange::of_record(payload) {
+            self.tree.change_session_key(change);
         }
     }
 }
