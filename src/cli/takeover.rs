@@ -33,10 +33,6 @@ const GOES: &str = "set-aside";
 /// Takes Apache's data over if they are newer than ours.
 pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Failure> {
     let apache = apache_folders(config);
-    finish_setting_aside(config)?;
-    if !apache.snapshots.exists() && !apache.logs.exists() {
-        return Ok(());
-    }
     let Some(judged) = takeover::judge(options, &apache, false).map_err(|error| failed(error, config))? else {
         return Ok(());
     };
@@ -84,7 +80,9 @@ fn own_is_lost(config: &Config) -> Failure {
 
 fn apache_folders(config: &Config) -> ApacheFolders {
     let storage = &config.storage;
-    ApacheFolders { snapshots: storage.data_dir.join(APACHE_FOLDER), logs: storage.data_log_dir.join(APACHE_FOLDER) }
+    let [snapshots, logs] = [&storage.data_dir, &storage.data_log_dir].map(|parent| parent.join(APACHE_FOLDER));
+    let is_linked = matches!((snapshots.canonicalize(), logs.canonicalize()), (Ok(one), Ok(other)) if one == other);
+    ApacheFolders { logs: if is_linked { snapshots.clone() } else { logs }, snapshots }
 }
 
 fn apache_is_newer(config: &Config, judged: &Judged) -> Failure {

@@ -47,18 +47,23 @@ impl Disk for ReadOnlyFolder {
     fn list(&mut self) -> Result<Vec<FileEntry>, DiskError> {
         let of_folder = |error: io::Error| failed("listing", &self.folder.display().to_string(), 0, &error);
         let mut entries = Vec::new();
+        // A dangling symbolic link may point to a volume that is not mounted.
+        let may_be_missing = self.may_be_missing && !self.folder.is_symlink();
         let found = match fs::read_dir(&self.folder) {
-            Err(error) if self.may_be_missing && error.kind() == io::ErrorKind::NotFound => return Ok(entries),
+            Err(error) if may_be_missing && error.kind() == io::ErrorKind::NotFound => return Ok(entries),
             found => found.map_err(of_folder)?,
         };
         for entry in found {
             let entry = entry.map_err(of_folder)?;
-            match entry.metadata() {
+            match fs::metadata(entry.path()) {
                 Ok(metadata) if metadata.is_file() => {
                     entries.push(FileEntry {
                         name: entry.file_name().to_string_lossy().into_owned(),
                         len: metadata.len(),
                     });
+                }
+                Err(error) if error.kind() != io::ErrorKind::NotFound || entry.path().is_symlink() => {
+                    return Err(failed("stat", &entry.file_name().to_string_lossy(), 0, &error));
                 }
                 // A running server may have removed it meanwhile.
                 Ok(_) | Err(_) => {}

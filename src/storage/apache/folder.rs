@@ -221,11 +221,15 @@ fn read_followed(
             tracing::error!(gap, "an older snapshot cannot replace the damaged one");
             return Err(damage);
         }
-        doubts.push(format!("{damage}: recovered everything from an older snapshot and the log"));
+        doubts.push(format!("{damage}: using an older snapshot and the log"));
     }
     let last = applied.tree.view().zxid();
     if files.is_empty() && last > Zxid::ZERO {
         doubts.push(format!("there is no log: transactions after {last} may be missing. Is dataLogDir mounted?"));
+    }
+    if let Some((_, name)) = names(snapshots, SNAPSHOT_PREFIX)?.last().filter(|(zxid, _)| *zxid > last && dropped == 0)
+    {
+        doubts.push(format!("the log ends at {last}, before {name}: transactions are missing"));
     }
     if start.newest > last {
         doubts.push(format!(
@@ -420,8 +424,14 @@ impl Replay<'_> {
             }
         };
         if !follows {
-            self.gap = self.gap.or(Some(last));
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
+            if self.options.damage == Damage::StopBefore {
+                // The leader only sends transactions after a member's last zxid, so it would never fill the gap.
+                self.is_cut = true;
+                self.dropped += 1;
+                return Ok(());
+            }
+            self.gap = self.gap.or(Some(last));
         }
         self.applied.transaction(&txn, record.payload);
         Ok(())

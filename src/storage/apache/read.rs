@@ -358,7 +358,7 @@ impl SnapReader {
         let tail = znode_tail(&bytes[data_end..end]).map_err(|error| self.malformed(error.to_string()))?;
         let (list, stat) = tail;
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-        if !path.starts_with(PROC_PREFIX) {
+        if !path.strip_prefix(PROC_PREFIX).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
             self.newest = self.newest.max(stat.czxid).max(stat.mzxid).max(stat.pzxid);
         }
         let is_created_again = stat.czxid > self.zxid && stat.czxid <= self.followed_through;

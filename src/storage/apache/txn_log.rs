@@ -11,6 +11,7 @@
 
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError, FileId};
+use crate::storage::log::format::is_zero;
 use crate::wire::jute::Reader;
 use crate::wire::txn::TxnHeader;
 
@@ -109,10 +110,12 @@ impl TxnLog {
         if self.base == 0 && self.at == 0 && !self.begin(disk)? {
             // The header is written with the first record.
             let len = self.buffer.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-            return Ok(match len {
-                0 => Next::End { offset: 0 },
-                1..=HEADER_LEN => Next::Torn { offset: 0 },
-                _ => Next::Damaged { offset: 0, what: "this is not a log of Apache's", next: None },
+            let next = self.find_sound(disk)?;
+            self.has_ended = next.is_none();
+            return Ok(match (len, next) {
+                (0, None) => Next::End { offset: 0 },
+                (1..=HEADER_LEN, None) => Next::Torn { offset: 0 },
+                _ => Next::Damaged { offset: 0, what: "invalid header for an Apache ZooKeeper log", next },
             });
         }
         let offset = self.offset();
@@ -213,7 +216,11 @@ impl TxnLog {
     fn has_more(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         const ZEROS_BEFORE: usize = 8;
         loop {
-            if let Some(zeros) = self.buffer[self.at..].iter().position(|&byte| byte != 0) {
+            let rest = &self.buffer[self.at..];
+            // `is_zero` is much faster than the search, and most of a preallocated file is zeros.
+            if !is_zero(rest)
+                && let Some(zeros) = rest.iter().position(|&byte| byte != 0)
+            {
                 self.at += zeros.saturating_sub(ZEROS_BEFORE);
                 return Ok(true);
             }
