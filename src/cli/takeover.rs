@@ -4,15 +4,16 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::run::{self, Failure};
 use super::{EXIT_DATA, EXIT_FAILED, advice};
+use crate::admin::iso_time;
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER, Source};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::rt::exchange::exchange;
 use crate::server::node::StartError;
 use crate::server::options::Options;
@@ -23,12 +24,17 @@ use crate::storage::apache::folder::{Damage, Found};
 use crate::storage::apache::import::epochs_of;
 use crate::storage::apache::origin::{Decision, Standing};
 use crate::storage::epochs::Epochs;
+use crate::time::WallTime;
 
 /// Marker file in `dataDir`: this server has written to its own folder since `version-2` was made or taken over.
 const USED: &str = "zoo-1.used";
 
 /// Marker file, written before our folders in `dataDir` and `dataLogDir` are renamed. After a crash, the next start renames the rest.
 const GOES: &str = "set-aside";
+
+/// File in `dataDir` with a member's accepted epoch and whether its history is in doubt, as in `7 false`. It preserves both from the
+/// renaming of the old `zoo-1` until the new one is complete.
+const PROMISED: &str = "zoo-1.promised";
 
 /// Takes Apache's data over if they are newer than ours.
 pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Failure> {
@@ -57,12 +63,40 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
 
 /// Notes that this server writes to its own folder: from then on `version-2` is old.
 fn note_use(config: &Config) {
+    let _ = fs::remove_file(config.storage.data_dir.join(PROMISED));
     let file = config.storage.data_dir.join(USED);
     if !file.exists()
-        && let Err(error) = fs::write(&file, "")
+        && let Err(error) = write_durably(&config.storage.data_dir, USED, "")
     {
         tracing::warn!(file = %file.display(), %error, "cannot be written: if {FOLDER} is lost, old data may be taken over");
     }
+}
+
+fn forget_use(data_dir: &Path) -> io::Result<()> {
+    match fs::remove_file(data_dir.join(USED)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => File::open(data_dir)?.sync_all(),
+    }
+}
+
+/// Reads [`PROMISED`]. Invalid content puts the history in doubt.
+fn promised(data_dir: &Path) -> io::Result<(Epoch, bool)> {
+    let text = match fs::read_to_string(data_dir.join(PROMISED)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Epoch(0), false)),
+        text => text?,
+    };
+    let parse = |(epoch, in_doubt): (&str, &str)| Some((Epoch(epoch.parse().ok()?), in_doubt.parse().ok()?));
+    Ok(text.split_once(' ').and_then(parse).unwrap_or((Epoch(0), true)))
+}
+
+fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
+    let path = folder.join(name);
+    // An existing file may belong to another user, or be a symbolic link.
+    let _ = fs::remove_file(&path);
+    let mut file = File::create_new(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    File::open(folder)?.sync_all()
 }
 
 /// Whether this server has had data of its own that are not there any more.
@@ -96,11 +130,14 @@ fn apache_is_newer(config: &Config, judged: &Judged) -> Failure {
 }
 
 fn both_have_changed(config: &Config, judged: &Judged) -> Failure {
-    let own = judged.own.map_or(Zxid::ZERO, |own| own.zxid);
-    let problem = format!(
-        "both {APACHE_FOLDER} and {FOLDER} have changes that the other lacks: {APACHE_FOLDER} ends at {}, {FOLDER} at {own}",
-        judged.apache.last()
-    );
+    let end = |zxid: Zxid, time_ms: Option<i64>| match time_ms {
+        Some(time_ms) => format!("{zxid} ({})", iso_time(WallTime(time_ms))),
+        None => zxid.to_string(),
+    };
+    let own = judged.own.map_or_else(String::new, |own| end(own.zxid, own.time_ms));
+    let apache = end(judged.apache.last(), judged.apache.log_end.map(|end| end.time_ms));
+    let problem =
+        format!("{APACHE_FOLDER} and {FOLDER} have diverged: {APACHE_FOLDER} ends at {apache}, {FOLDER} at {own}");
     let advice = format!(
         "`zoo-server import --use {APACHE_FOLDER} ZOO_CFG` goes on with the data of Apache's server, `--use {FOLDER}` with this server's; the \
          other folder is kept"
@@ -139,16 +176,25 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
 /// Reads Apache's folder and puts its state into ours.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
-    if let Some(epochs) = &mut epochs {
-        // What this server has promised meanwhile still holds.
-        epochs.accepted = epochs.accepted.max(judged.own.map_or(epochs.accepted, |own| own.epochs.accepted));
-        // It may have acknowledged more in the folder that is gone.
-        epochs.in_doubt |= has_lost_own(config, judged);
+    let data_dir = &config.storage.data_dir;
+    if let Some(own) = judged.own {
+        let prepare = || {
+            if epochs.is_some() {
+                // With `--use version-2`, a member may discard writes that it has acknowledged.
+                let in_doubt = judged.apache.rank() < (own.epochs.current, own.zxid);
+                write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
+            }
+            // After a power cut during the import, the next start must not conclude that `zoo-1` was lost.
+            forget_use(data_dir)
+        };
+        prepare().map_err(|error| folder_failed("writing a marker file", data_dir, &error))?;
+        set_aside(config, own.zxid)?;
     }
-    if judged.own.is_some() {
-        // `version-2` is the newer one. After a power cut before the import, the next start must not take it for an old one.
-        let _ = fs::remove_file(config.storage.data_dir.join(USED));
-        set_aside(config, judged.own.map_or(Zxid::ZERO, |own| own.zxid))?;
+    if let Some(epochs) = &mut epochs {
+        let (accepted, in_doubt) =
+            promised(data_dir).map_err(|error| folder_failed("reading", &data_dir.join(PROMISED), &error))?;
+        epochs.accepted = epochs.accepted.max(accepted);
+        epochs.in_doubt |= in_doubt || has_lost_own(config, judged);
     }
     let text = found_text(&found, epochs.as_ref());
     takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
@@ -207,13 +253,7 @@ fn found_text(found: &Found, epochs: Option<&Epochs>) -> String {
 fn set_aside(config: &Config, end: Zxid) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let name = format!("{FOLDER}.until-{:x}", end.0);
-    let write = || -> io::Result<()> {
-        let mut file = File::create(folder.join(GOES))?;
-        file.write_all(name.as_bytes())?;
-        file.sync_all()?;
-        File::open(&folder)?.sync_all()
-    };
-    write().map_err(|error| folder_failed("writing into it", &folder, &error))?;
+    write_durably(&folder, GOES, &name).map_err(|error| folder_failed("writing a marker file", &folder, &error))?;
     finish_setting_aside(config)
 }
 
@@ -270,33 +310,50 @@ fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
 
 /// `zoo-server import`.
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
-    ended(if args.check { check(args) } else { import_now(args) })
+    ended(if args.check {
+        check(args)
+    } else {
+        with_folders(&args.config, |config, options| import_now(args, config, options))
+    })
 }
 
-fn import_now(args: &ImportArgs) -> Result<ExitCode, Failure> {
-    let (config, options) = configured(&args.config)?;
+/// Runs a command that may create files in `zoo-1`, and corrects their owner even if the command fails.
+fn with_folders(
+    args: &ConfigArgs,
+    command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
+) -> Result<ExitCode, Failure> {
+    let (config, options) = configured(args)?;
+    let result = command(&config, &options);
+    give_to_owners(&config);
+    result
+}
+
+fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
-    finish_setting_aside(&config)?;
-    let apache = apache_folders(&config);
-    let judged =
-        takeover::judge(&options, &apache, args.preferred.is_some()).map_err(|error| failed(error, &config))?;
-    let Some(judged) = judged else { return Err(nothing_there(&config)) };
+    finish_setting_aside(config)?;
+    // Without its log, `zoo-1` would look older than it is.
+    config::check_log(&storage.data_dir, &storage.data_log_dir, args.preferred == Some(Preferred::Apache))?;
+    let apache = apache_folders(config);
+    let judged = takeover::judge(options, &apache, args.preferred.is_some()).map_err(|error| failed(error, config))?;
+    let Some(judged) = judged else { return Err(nothing_there(config)) };
     match (judged.decision, args.preferred, &judged.own) {
-        (_, Some(Preferred::Own), None) => return Err(no_own_data(&config)),
+        (_, Some(Preferred::Own), None) => return Err(no_own_data(config)),
         (Decision::Own | Decision::OwnInDoubt, None | Some(Preferred::Own), _) => {
             run::say(&format!("nothing to do: {FOLDER} has the newest data\n"));
         }
-        (Decision::Unknown, None, _) => return Err(both_have_changed(&config, &judged)),
+        (Decision::Apache, None, _) if options.ensemble.is_none() && has_lost_own(config, &judged) => {
+            return Err(own_is_lost(config));
+        }
+        (Decision::Unknown, None, _) => return Err(both_have_changed(config, &judged)),
         (Decision::Apache | Decision::Unknown, Some(Preferred::Own), Some(own)) => {
-            takeover::keep_own(&options, judged.apache, own).map_err(|error| failed(error, &config))?;
+            takeover::keep_own(options, judged.apache, own).map_err(|error| failed(error, config))?;
             run::say(&format!("the next start goes on with {FOLDER}\n"));
         }
         (_, Some(Preferred::Apache), _) | (Decision::Apache, None, _) => {
-            take_over(&config, &options, &judged, args.cut_at)?;
+            take_over(config, options, &judged, args.cut_at)?;
         }
     }
-    give_to_owners(&config);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -309,9 +366,10 @@ fn no_own_data(config: &Config) -> Failure {
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
-        let files = fs::read_dir(&folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        for path in files.chain([folder.clone()]) {
-            if let Err(error) = give(&path, parent) {
+        let Ok(entries) = fs::read_dir(&folder) else { continue };
+        let files = entries.flatten().map(|entry| (entry.path(), &folder));
+        for (path, like) in std::iter::once((folder.clone(), parent)).chain(files) {
+            if let Err(error) = give(&path, like) {
                 tracing::warn!(path = %path.display(), %error, "the owner cannot be changed to that of dataDir");
             }
         }
@@ -320,8 +378,11 @@ fn give_to_owners(config: &Config) {
 
 /// Gives a file or folder the owner of another. Who may not change owners has made it as the right one.
 fn give(path: &Path, like: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.uid() != 0 {
+        return Ok(());
+    }
     let owner = fs::metadata(like)?;
-    match chown(path, Some(owner.uid()), Some(owner.gid())) {
+    match lchown(path, Some(owner.uid()), Some(owner.gid())) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         result => result,
     }
@@ -347,32 +408,31 @@ fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
 
 /// `zoo-server export`.
 pub(super) fn export(args: &ExportArgs) -> ExitCode {
-    ended(export_now(&args.config))
+    ended(with_folders(&args.config, export_now))
 }
 
-fn export_now(args: &ConfigArgs) -> Result<ExitCode, Failure> {
-    let (config, options) = configured(args)?;
+fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     if !config::folder(&config.storage.data_dir).exists() {
-        return Err(no_own_data(&config));
+        return Err(no_own_data(config));
     }
     // A log that is not mounted is not exported as an empty one.
-    finish_setting_aside(&config)?;
+    finish_setting_aside(config)?;
     config::check_log(&config.storage.data_dir, &config.storage.data_log_dir, false)?;
-    let judged = takeover::judge(&options, &apache_folders(&config), false).map_err(|error| failed(error, &config))?;
+    let judged = takeover::judge(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
     if let Some(judged) = judged.filter(|judged| matches!(judged.decision, Decision::Apache | Decision::Unknown)) {
-        return Err(apache_is_newer(&config, &judged));
+        return Err(apache_is_newer(config, &judged));
     }
-    let mut files = NewFolders::make(&config)
+    let mut files = NewFolders::make(config)
         .map_err(|error| folder_failed("making the new folder", &config.storage.data_dir, &error))?;
     let folders = files.folders.clone();
-    let exported = takeover::export(&options, &mut files, |exported| put_in_place(&folders, &config, exported));
+    let exported = takeover::export(options, &mut files, |exported| put_in_place(&folders, config, exported));
     let Exported { zxid, znodes, sessions, records, .. } = match exported {
         Ok(exported) => exported,
         Err(error) => {
             folders.iter().for_each(|folder| _ = fs::remove_dir_all(folder));
             return Err(match error {
-                GiveBackError::Open(error) => advice::start_failed(&StartError::Folder(error), &config),
-                GiveBackError::Noted(error) => failed(error, &config),
+                GiveBackError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
+                GiveBackError::Noted(error) => failed(error, config),
                 GiveBackError::Export(error @ (ExportError::Empty | ExportError::InDoubt)) => {
                     Failure::new(EXIT_DATA, error, Some(&config.storage.data_dir.display()), None)
                 }
@@ -380,9 +440,8 @@ fn export_now(args: &ConfigArgs) -> Result<ExitCode, Failure> {
             });
         }
     };
-    give_to_owners(&config);
     // Now version-2 has everything.
-    let _ = fs::remove_file(config.storage.data_dir.join(USED));
+    let _ = forget_use(&config.storage.data_dir);
     run::say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \
          in its log\n"
@@ -432,13 +491,13 @@ impl Target for NewFolders {
 /// snapshots go first and the new ones come last: Apache's server refuses a log without snapshots.
 fn put_in_place(folders: &[PathBuf], config: &Config, exported: &Exported) -> io::Result<ApacheFolders> {
     for folder in folders {
-        let parent = folder.parent().expect("it was made in one");
+        let own = folder.with_file_name(FOLDER);
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
-            give(&path, parent)?;
+            give(&path, &own)?;
             File::open(&path)?.sync_all()?;
         }
-        give(folder, parent)?;
+        give(folder, &own)?;
         File::open(folder)?.sync_all()?;
     }
     let old_name = format!("{APACHE_FOLDER}.until-{:x}", exported.zxid.0);
@@ -450,8 +509,10 @@ fn put_in_place(folders: &[PathBuf], config: &Config, exported: &Exported) -> io
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            exchange(folder, place)?;
-            fs::rename(folder, free_name(place.parent().expect("it is in one"), &old_name))?;
+            // The old data must never be named `version-2.new`: the next export deletes that folder.
+            let kept = free_name(place.parent().expect("it is in one"), &old_name);
+            fs::rename(folder, &kept)?;
+            exchange(&kept, place)?;
         } else {
             fs::rename(folder, place)?;
         }

@@ -44,7 +44,9 @@ pub fn install(
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
-        epochs::save(disk, EpochChange { history: None, ..epochs.into() })?;
+        // A member without data may already have promised an epoch.
+        let accepted = Some(epochs.accepted.max(epochs::read(disk, Zxid::ZERO)?.epochs.accepted));
+        epochs::save(disk, EpochChange { accepted, history: None, ..epochs.into() })?;
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();

@@ -77,7 +77,7 @@ impl Standing {
     }
 
     /// What an election compares.
-    fn rank(&self) -> (Epoch, Zxid) {
+    pub fn rank(&self) -> (Epoch, Zxid) {
         (self.current.unwrap_or_else(|| self.last().epoch()), self.last())
     }
 }
@@ -130,12 +130,16 @@ pub enum Decision {
 pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
     let Some(own) = own else { return Decision::Apache };
     match origin {
+        // Apache has followed a newer leader, which may have truncated the log without adding to it.
+        Some(origin) if is_member && apache.current > origin.apache.current.max(Some(own.epochs.current)) => {
+            Decision::Apache
+        }
         // No Apache server has written since. Files may have been purged.
         Some(origin) if apache.is_within(&origin.apache) => Decision::Own,
         // Both have the same: the power went before that was noted.
         _ if own.is_end_of(apache) => Decision::Own,
         // Nothing would be lost.
-        Some(origin) if origin.own == own.zxid => Decision::Apache,
+        Some(origin) if origin.own == own.zxid && apache.last() >= own.zxid => Decision::Apache,
         _ if is_member && apache.rank() > (own.epochs.current, own.zxid) => Decision::Apache,
         Some(_) if is_member => Decision::OwnInDoubt,
         Some(_) => Decision::Unknown,
