@@ -175,6 +175,7 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
 
 /// Reads Apache's folder and puts its state into ours.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
+    tracing::info!(zxid = %judged.apache.last(), "taking over {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
     let data_dir = &config.storage.data_dir;
     if let Some(own) = judged.own {

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use crate::ids::Zxid;
-use crate::rt::process;
 use crate::rt::read_only::ReadOnlyFolder;
 use crate::rt::ring::OpenError;
+use crate::rt::{clock, process};
 use crate::storage::StorageError;
 use crate::storage::apache::export::{self, ExportError, Exported, Target};
 use crate::storage::apache::folder::{self, Damage, Found};
@@ -154,7 +154,19 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     );
     let import = Import { found, epochs, apache };
     let log_ids = [process::random(), process::random()];
-    import::install(disk, import, &recovered.tail, options.storage.clone(), log_ids).map_err(TakeoverError::Own)
+    let mut reported = clock::now();
+    let mut progress = || {
+        let now = clock::now();
+        if now.since(reported).as_secs() >= 1 {
+            reported = now;
+            tracing::warn!("writing the imported snapshot");
+        }
+    };
+    import::install(disk, import, &recovered.tail, options.storage.clone(), log_ids, &mut progress)
+        .map_err(TakeoverError::Own)?;
+    // Recovery now builds the tree again on other threads, which cannot reuse the memory that this thread has freed.
+    process::give_back_memory();
+    Ok(())
 }
 
 /// How Apache's folder is read for this server: a member can get from the others what is damaged.

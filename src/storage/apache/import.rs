@@ -41,6 +41,7 @@ pub fn install(
     tail: &LogTail,
     options: Options,
     log_ids: [u64; 2],
+    progress: &mut dyn FnMut(),
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
@@ -54,12 +55,12 @@ pub fn install(
     let source = Box::new(ImageSource::new(tree.cut(), sessions.into_iter().collect()));
     drop(tree);
     core.handle(Command::Install { source, log_id: log_ids[1] });
-    work(&mut core, disk, |report| match report {
+    work(&mut core, disk, progress, |report| match report {
         Report::InstallFailed { error, .. } => Err(error),
         report => Ok(matches!(report, Report::Installed { .. })),
     })?;
     core.handle(Command::Close);
-    work(&mut core, disk, |report| Ok(report == Report::Closed))?;
+    work(&mut core, disk, progress, |report| Ok(report == Report::Closed))?;
     origin::save(disk, &Origin { apache, own })
 }
 
@@ -67,10 +68,12 @@ pub fn install(
 fn work(
     core: &mut LogCore,
     disk: &mut dyn Disk,
+    progress: &mut dyn FnMut(),
     mut is_done: impl FnMut(Report) -> Result<bool, StorageError>,
 ) -> Result<(), StorageError> {
     let mut done = Vec::new();
     loop {
+        progress();
         let again = core.step(disk);
         while let Some(report) = core.poll_report() {
             if let Report::Failed(error) = report {

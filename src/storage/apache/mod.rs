@@ -32,6 +32,7 @@ mod txn_log;
 mod write;
 
 pub use read::{Limits, Pushed, SnapError, SnapReader};
+pub use snap_file::{Snapshot, read_snapshot};
 pub use txn_log::{LogRecord, Next, TxnLog};
 pub use write::SnapWriter;
 

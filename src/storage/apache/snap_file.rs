@@ -34,11 +34,13 @@ const LAST_ZXID_LEN: usize = 8;
 const PIECE_LEN: usize = 256 << 10;
 
 /// The content of a snapshot.
-pub(super) struct Snapshot {
-    pub(super) tree: Tree,
-    pub(super) sessions: BTreeMap<SessionId, i32>,
+pub struct Snapshot {
+    /// The znodes.
+    pub tree: Tree,
+    /// The sessions with their timeouts in ms.
+    pub sessions: BTreeMap<SessionId, i32>,
     /// The newest change that may be in it.
-    pub(super) newest: Zxid,
+    pub newest: Zxid,
 }
 
 /// Reads the snapshot of `zxid`. `log_end` is the last zxid of the log: later znodes will not be created again.
@@ -52,19 +54,35 @@ pub(super) fn read(
     options: tree::Options,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Snapshot, StorageError> {
-    with_file(disk, name, |bytes| {
-        let mut sealed = Sealed { name, bytes, sum: Adler32::new(), taken: 0 };
-        let header: [u8; HEADER_LEN] = sealed.array()?;
-        if !header.starts_with(MAGIC) {
-            return Err(StorageError::damaged(name, 0, "this is not a snapshot of Apache's"));
-        }
-        let mut reader = SnapReader::of_file(options, zxid, log_end, Limits::default());
-        let rest = sealed.body(&mut reader, progress)?;
-        let newest = sealed.trailer(rest)?.max(reader.newest());
-        let unusable = |error: SnapError| StorageError::damaged(name, 0, error.to_string());
-        let (tree, sessions) = reader.finish().map_err(unusable)?;
-        Ok(Snapshot { tree, sessions, newest })
-    })
+    with_file(disk, name, |bytes| read_snapshot(bytes, name, (zxid, log_end), options, Limits::default(), progress))
+}
+
+/// Reads an uncompressed snapshot file from a stream. Besides the tree, it buffers one record and 256 KiB.
+///
+/// Znodes created after `zxid` and up to `log_end` are left out, because the caller replays their creation. `name` appears in errors.
+/// `progress` receives the number of bytes read.
+///
+/// # Errors
+/// If the stream fails, is corrupted or exceeds the limits.
+pub fn read_snapshot(
+    bytes: &mut dyn Read,
+    name: &str,
+    (zxid, log_end): (Zxid, Zxid),
+    options: tree::Options,
+    limits: Limits,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Snapshot, StorageError> {
+    let mut sealed = Sealed { name, bytes, sum: Adler32::new(), taken: 0 };
+    let header: [u8; HEADER_LEN] = sealed.array()?;
+    if !header.starts_with(MAGIC) {
+        return Err(StorageError::damaged(name, 0, "this is not a snapshot of Apache's"));
+    }
+    let mut reader = SnapReader::of_file(options, zxid, log_end, limits);
+    let rest = sealed.body(&mut reader, progress)?;
+    let newest = sealed.trailer(rest)?.max(reader.newest());
+    let unusable = |error: SnapError| StorageError::damaged(name, 0, error.to_string());
+    let (tree, sessions) = reader.finish().map_err(unusable)?;
+    Ok(Snapshot { tree, sessions, newest })
 }
 
 /// A file whose bytes are summed up as they are taken.

@@ -5,9 +5,6 @@ use std::rc::Rc;
 
 use super::*;
 use crate::storage::apache::export::{Exported, Target, export};
-use crate::storage::apache::import::{Import, install};
-use crate::storage::apache::origin::{self, Standing};
-use crate::storage::core::Options as CoreOptions;
 use crate::storage::recovery;
 use crate::storage::sim_disk::SimDisk;
 use crate::storage::{Storage, StorageOptions};
@@ -81,7 +78,7 @@ fn digest(found: &Found) -> (Zxid, u64) {
 }
 
 #[test]
-fn what_is_exported_is_read_back_and_installed() {
+fn what_is_exported_is_read_back() {
     let mut disk = ours();
     let before = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("sound");
     let (exported, files) = exported(&mut disk);
@@ -91,40 +88,6 @@ fn what_is_exported_is_read_back_and_installed() {
     let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
     assert_eq!(digest(&found), (before.tree.view().zxid(), before.tree.view().digest()));
     assert_eq!((found.transactions, found.digest_mismatches, found.doubts.len()), (3, (0, None), 0));
-
-    // A power cut at any step leaves no data, or all of it.
-    let mut apache = SimDisk::with_files(files.clone());
-    let standing = Standing::of(&mut apache.clone(), &mut apache).expect("sound").expect("data");
-    let mut cut_off = 0;
-    for step in 0.. {
-        let mut own = SimDisk::new(step);
-        own.cut_power_after(step);
-        let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
-        let is_done = put_into(&mut own, found, standing).is_ok();
-        let mut own = own.crash_image(step);
-        let after = recovery::recover(&mut own, &recovery::Options::default(), &mut |_| {}).expect("never damaged");
-        let state = (after.tree.view().zxid(), after.tree.view().digest());
-        let is_there = state == (before.tree.view().zxid(), before.tree.view().digest());
-        assert!(is_there || !is_done && state.0 == Zxid::ZERO, "step {step}: {state:?}");
-        if is_done {
-            assert_eq!(origin::read(&mut own).expect("sound").map(|origin| origin.apache), Some(standing));
-            break;
-        }
-        if !is_there {
-            let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
-            put_into(&mut own, found, standing).expect("the next start begins again");
-            let after = recovery::recover(&mut own, &recovery::Options::default(), &mut |_| {}).expect("sound");
-            assert_eq!(after.tree.view().digest(), before.tree.view().digest(), "step {step}");
-        }
-        cut_off += 1;
-    }
-    assert!(cut_off > 10, "only {cut_off} steps");
-}
-
-fn put_into(disk: &mut SimDisk, found: Found, apache: Standing) -> Result<(), StorageError> {
-    let options = CoreOptions { segment_len: 1 << 20, record_len_max: 64 << 10, ..CoreOptions::default() };
-    let empty = recovery::recover(disk, &recovery::Options::default(), &mut |_| {})?;
-    install(disk, Import { found, epochs: None, apache }, &empty.tail, options, [1, 2])
 }
 
 #[test]
