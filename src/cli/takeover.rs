@@ -1,6 +1,6 @@
-//! Apache's data: taken over at the first start or by `zoo-server import`, and given back by `zoo-server export`.
+//! Import of Apache ZooKeeper's data (at the first start or by `zoo-server import`), and `zoo-server export`.
 //!
-//! Apache's files stand in `version-2`, ours in `zoo-1` beside it. A folder that does not count any more is renamed, never removed.
+//! Apache's files are in `version-2`, ours in `zoo-1` next to it. An outdated folder is renamed, never deleted.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -30,13 +30,13 @@ use crate::time::WallTime;
 const USED: &str = "zoo-1.used";
 
 /// Marker file, written before our folders in `dataDir` and `dataLogDir` are renamed. After a crash, the next start renames the rest.
-const GOES: &str = "set-aside";
+const SET_ASIDE: &str = "set-aside";
 
-/// File in `dataDir` with a member's accepted epoch and whether its history is in doubt, as in `7 false`. It preserves both from the
-/// renaming of the old `zoo-1` until the new one is complete.
+/// File in `dataDir` with a member's accepted epoch and whether its history is in doubt, as in `7 false`. It preserves
+/// both from the renaming of the old `zoo-1` until the new one is complete.
 const PROMISED: &str = "zoo-1.promised";
 
-/// Takes Apache's data over if they are newer than ours.
+/// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
 pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Failure> {
     let apache = apache_folders(config);
     let Some(judged) = takeover::judge(options, &apache, false).map_err(|error| failed(error, config))? else {
@@ -61,14 +61,14 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
     }
 }
 
-/// Notes that this server writes to its own folder: from then on `version-2` is old.
+/// Records that `zoo-1` is complete and in use. From then on `version-2` is outdated.
 fn note_use(config: &Config) {
     let _ = fs::remove_file(config.storage.data_dir.join(PROMISED));
     let file = config.storage.data_dir.join(USED);
     if !file.exists()
         && let Err(error) = write_durably(&config.storage.data_dir, USED, "")
     {
-        tracing::warn!(file = %file.display(), %error, "cannot be written: if {FOLDER} is lost, old data may be taken over");
+        tracing::warn!(file = %file.display(), %error, "cannot write marker file, outdated data may be imported if {FOLDER} is lost");
     }
 }
 
@@ -99,15 +99,15 @@ fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Whether this server has had data of its own that are not there any more.
+/// Whether `zoo-1` was in use and is now empty.
 fn has_lost_own(config: &Config, judged: &Judged) -> bool {
     judged.own.is_none() && config.storage.data_dir.join(USED).exists()
 }
 
 fn own_is_lost(config: &Config) -> Failure {
-    let problem = format!("{FOLDER} has no data, although this server has served from it: {APACHE_FOLDER} is older");
+    let problem = format!("{FOLDER} was in use but is now empty, and {APACHE_FOLDER} is outdated");
     let advice = format!(
-        "restore {FOLDER}; or `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` goes on with the old data of Apache's server"
+        "restore {FOLDER}, or run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` to accept the outdated data"
     );
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
 }
@@ -120,12 +120,11 @@ fn apache_folders(config: &Config) -> ApacheFolders {
 }
 
 fn apache_is_newer(config: &Config, judged: &Judged) -> Failure {
-    let problem = format!(
-        "{APACHE_FOLDER} has transactions that {FOLDER} lacks, through {}: it is not replaced",
-        judged.apache.last()
+    let problem =
+        format!("cannot export: {APACHE_FOLDER} has transactions that {FOLDER} lacks, up to {}", judged.apache.last());
+    let advice = format!(
+        "start Apache ZooKeeper without an export, or choose {FOLDER} first: `zoo-server import --use {FOLDER} ZOO_CFG`"
     );
-    let advice =
-        format!("start Apache's server as it is, or choose {FOLDER} first: `zoo-server import --use {FOLDER} ZOO_CFG`");
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
 }
 
@@ -139,13 +138,11 @@ fn both_have_changed(config: &Config, judged: &Judged) -> Failure {
     let problem =
         format!("{APACHE_FOLDER} and {FOLDER} have diverged: {APACHE_FOLDER} ends at {apache}, {FOLDER} at {own}");
     let advice = format!(
-        "`zoo-server import --use {APACHE_FOLDER} ZOO_CFG` goes on with the data of Apache's server, `--use {FOLDER}` with this server's; the \
-         other folder is kept"
+        "choose one with `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` or `--use {FOLDER}`; the other folder is kept"
     );
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
 }
 
-/// The error message for a folder: the fault, its place, and what to do.
 fn failed(error: TakeoverError, config: &Config) -> Failure {
     match error {
         TakeoverError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
@@ -168,12 +165,12 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
             "`zoo-server log verify {shown}` shows the damage. To discard everything from the damage on, find the last zxid before it with \
              `zoo-server log dump {shown}`, and run `zoo-server import --cut-at ZXID ZOO_CFG`"
         ),
-        _ => "restore the file from a copy; in an ensemble, move version-2 away: the others have all data".to_owned(),
+        _ => "restore the file from a copy; in an ensemble, move version-2 away: the leader sends the data".to_owned(),
     };
     Failure::new(EXIT_DATA, error, Some(&shown), Some(&advice))
 }
 
-/// Reads Apache's folder and puts its state into ours.
+/// Imports `version-2`. If `zoo-1` has data, it is renamed first.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
     tracing::info!(zxid = %judged.apache.last(), "taking over {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
@@ -204,8 +201,8 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     Ok(())
 }
 
-/// What Apache's folder holds, and for a member its epochs. A member that finds damage in the log takes what lies before it, and gets the rest from
-/// the others.
+/// Reads Apache's state, and for a member the epochs. A member stops at a corrupted or missing record, and receives the
+/// rest from the leader.
 fn read(
     config: &Config,
     options: &Options,
@@ -219,10 +216,10 @@ fn read(
     let found = apache_folders(config).read(&how).map_err(|error| failed(error, config))?;
     let Some(found) = found else { return Err(nothing_there(config)) };
     for doubt in &found.doubts {
-        tracing::error!("Apache's data: {doubt}");
+        tracing::error!(problem = %doubt, "data in {APACHE_FOLDER} may be incomplete");
     }
     if let (mismatches @ 1.., Some(first)) = found.digest_mismatches {
-        tracing::error!(mismatches, %first, "Apache's data: the tree's digest is not the one in the log");
+        tracing::error!(mismatches, %first, "tree digest differs from the digest in Apache's log");
     }
     if options.ensemble.is_none() {
         return Ok((found, None));
@@ -250,18 +247,19 @@ fn found_text(found: &Found, epochs: Option<&Epochs>) -> String {
     )
 }
 
-/// Renames our folder, in `dataLogDir`, too.
+/// Renames `zoo-1` in both `dataDir` and `dataLogDir`.
 fn set_aside(config: &Config, end: Zxid) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let name = format!("{FOLDER}.until-{:x}", end.0);
-    write_durably(&folder, GOES, &name).map_err(|error| folder_failed("writing a marker file", &folder, &error))?;
+    write_durably(&folder, SET_ASIDE, &name)
+        .map_err(|error| folder_failed("writing a marker file", &folder, &error))?;
     finish_setting_aside(config)
 }
 
-/// Goes on where [`set_aside`] may have been cut off.
+/// Completes a [`set_aside`] that may have been interrupted.
 pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
-    let Ok(name) = fs::read_to_string(folder.join(GOES)) else { return Ok(()) };
+    let Ok(name) = fs::read_to_string(folder.join(SET_ASIDE)) else { return Ok(()) };
     let name = if name.is_empty() { format!("{FOLDER}.until-now") } else { name };
     // Rename the log's folder first: the marker file is in the snapshots' folder.
     let mut parents = vec![&config.storage.data_log_dir, &config.storage.data_dir];
@@ -270,20 +268,20 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
         let source = config::folder(parent);
         let target = free_name(parent, &name);
         let is_there =
-            source.join(GOES).exists() || fs::read_dir(&source).is_ok_and(|mut entries| entries.next().is_some());
+            source.join(SET_ASIDE).exists() || fs::read_dir(&source).is_ok_and(|mut entries| entries.next().is_some());
         if is_there {
             let renamed = fs::rename(&source, &target).and_then(|()| File::open(parent)?.sync_all());
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
-            // If the folder comes back by hand, it is to stay.
-            let _ = fs::remove_file(target.join(GOES));
-            tracing::info!("the older data of this server are kept as {}", target.display());
+            // Otherwise a folder that the operator moves back would be renamed again.
+            let _ = fs::remove_file(target.join(SET_ASIDE));
+            tracing::info!(folder = %target.display(), "renamed outdated data folder");
         }
         fs::create_dir_all(&source).map_err(|error| folder_failed("creating the folder", &source, &error))?;
     }
     Ok(())
 }
 
-/// A name that is not taken yet.
+/// Appends a number to `name` if it already exists.
 fn free_name(parent: &Path, name: &str) -> PathBuf {
     let numbered = (2..).map(|number| parent.join(format!("{name}.{number}")));
     let mut names = std::iter::once(parent.join(name)).chain(numbered);
@@ -295,7 +293,6 @@ fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
     Failure::new(EXIT_DATA, problem, None, Some("check free disk space, and that the server's user may write there"))
 }
 
-/// The configuration, and what a server would be told.
 fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
     let config = run::load(&Source::File(args.file.clone()), &args.settings)?;
     let options = run::server_options(&config)?;
@@ -349,7 +346,7 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
         (Decision::Unknown, None, _) => return Err(both_have_changed(config, &judged)),
         (Decision::Apache | Decision::Unknown, Some(Preferred::Own), Some(own)) => {
             takeover::keep_own(options, judged.apache, own).map_err(|error| failed(error, config))?;
-            run::say(&format!("the next start goes on with {FOLDER}\n"));
+            run::say(&format!("the next start uses {FOLDER}\n"));
         }
         (_, Some(Preferred::Apache), _) | (Decision::Apache, None, _) => {
             take_over(config, options, &judged, args.cut_at)?;
@@ -363,7 +360,8 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// An administrator may run a command for the user that runs the server: our files get the owner of the folder that they are in.
+/// Hands files that root has created in `zoo-1` to the owner of the enclosing folder, so that the server's user can
+/// open them.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
@@ -371,13 +369,13 @@ fn give_to_owners(config: &Config) {
         let files = entries.flatten().map(|entry| (entry.path(), &folder));
         for (path, like) in std::iter::once((folder.clone(), parent)).chain(files) {
             if let Err(error) = give(&path, like) {
-                tracing::warn!(path = %path.display(), %error, "the owner cannot be changed to that of dataDir");
+                tracing::warn!(path = %path.display(), %error, "cannot change file owner");
             }
         }
     }
 }
 
-/// Gives a file or folder the owner of another. Who may not change owners has made it as the right one.
+/// If root owns `path`, changes its owner to that of `like`. Does nothing without the permission.
 fn give(path: &Path, like: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.uid() != 0 {
         return Ok(());
@@ -391,11 +389,11 @@ fn give(path: &Path, like: &Path) -> io::Result<()> {
 
 fn nothing_there(config: &Config) -> Failure {
     let ApacheFolders { snapshots, .. } = apache_folders(config);
-    let problem = "there are no data of an Apache ZooKeeper server";
+    let problem = "no Apache ZooKeeper data found";
     Failure::new(EXIT_DATA, problem, Some(&snapshots.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// Reads everything and says what a start would take over.
+/// `zoo-server import --check`.
 fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let (config, options) = configured(&args.config)?;
     let apache = apache_folders(&config).standing().map_err(|error| failed(error, &config))?;
@@ -416,7 +414,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     if !config::folder(&config.storage.data_dir).exists() {
         return Err(no_own_data(config));
     }
-    // A log that is not mounted is not exported as an empty one.
+    // An unmounted log must not be exported as an empty one.
     finish_setting_aside(config)?;
     config::check_log(&config.storage.data_dir, &config.storage.data_log_dir, false)?;
     let judged = takeover::judge(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
@@ -424,7 +422,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
         return Err(apache_is_newer(config, &judged));
     }
     let mut files = NewFolders::make(config)
-        .map_err(|error| folder_failed("making the new folder", &config.storage.data_dir, &error))?;
+        .map_err(|error| folder_failed("creating the new folder", &config.storage.data_dir, &error))?;
     let folders = files.folders.clone();
     let exported = takeover::export(options, &mut files, |exported| put_in_place(&folders, config, exported));
     let Exported { zxid, znodes, sessions, records, .. } = match exported {
@@ -441,7 +439,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
             });
         }
     };
-    // Now version-2 has everything.
+    // `version-2` is up to date again.
     let _ = forget_use(&config.storage.data_dir);
     run::say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \
@@ -450,7 +448,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Where the new files are made: beside the place in which they are to stand.
+/// The `version-2.new` folders in which an export is built.
 struct NewFolders {
     /// For snapshots and for the log, or one for both.
     folders: Vec<PathBuf>,
@@ -458,7 +456,7 @@ struct NewFolders {
 
 impl NewFolders {
     fn make(config: &Config) -> io::Result<Self> {
-        // By way of a link both may be the same.
+        // One may be a symbolic link to the other.
         let mut folders = vec![config.storage.data_dir.canonicalize()?, config.storage.data_log_dir.canonicalize()?];
         folders.dedup();
         for folder in &mut folders {
@@ -486,10 +484,10 @@ impl Target for NewFolders {
     }
 }
 
-/// Makes the new files durable and puts them in the place of `version-2`, which is renamed.
+/// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
 ///
-/// If the power goes in between, an Apache server must not start with a part of them. So where the log has a folder of its own, the old
-/// snapshots go first and the new ones come last: Apache's server refuses a log without snapshots.
+/// Apache must not start from a partial export after a power cut, and it refuses a log without snapshots. So with a
+/// separate `dataLogDir`, the old snapshots are moved first and the new ones last.
 fn put_in_place(folders: &[PathBuf], config: &Config, exported: &Exported) -> io::Result<ApacheFolders> {
     for folder in folders {
         let own = folder.with_file_name(FOLDER);

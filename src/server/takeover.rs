@@ -1,4 +1,4 @@
-//! Takes over the data of an Apache server into our own folder. `storage::apache` has the rules.
+//! Runs import and export on the server's real folders. The logic is in `storage::apache`.
 
 use std::io;
 use std::path::PathBuf;
@@ -26,14 +26,14 @@ use super::storage_folder::{self, Reporter};
 pub struct ApacheFolders {
     /// Snapshots and epochs.
     pub snapshots: PathBuf,
-    /// The log; may be the same.
+    /// The transaction log. May be the same folder.
     pub logs: PathBuf,
 }
 
-/// Why data could not be taken over.
+/// Why an import failed.
 #[derive(Debug, Error)]
 pub enum TakeoverError {
-    /// Our folder.
+    /// Our folder cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// A fault in our folder.
@@ -44,14 +44,14 @@ pub enum TakeoverError {
     Apache(StorageError),
 }
 
-/// Which folder counts, and what was seen.
+/// The result of comparing both folders.
 #[derive(Clone, Copy, Debug)]
 pub struct Judged {
-    /// The decision. It is noted in our folder if that counts.
+    /// Which folder to use. A decision for ours is already saved in `origin`.
     pub decision: Decision,
-    /// How Apache's looks.
+    /// The summary of Apache's folder.
     pub apache: Standing,
-    /// Where ours ends; none if it has no data, or if it need not be known.
+    /// The end of our history. `None` if our folder has no data or was not read.
     pub own: Option<OwnEnd>,
 }
 
@@ -60,27 +60,27 @@ impl ApacheFolders {
         [ReadOnlyFolder::perhaps(&self.snapshots), ReadOnlyFolder::perhaps(&self.logs)]
     }
 
-    /// How it looks; none if there are no data.
+    /// Summarizes the folders. Returns `None` if they have no data.
     ///
     /// # Errors
-    /// If a file cannot be read, or stands in the wrong one of two folders, as after a change of `dataLogDir`.
+    /// If a file is unreadable or in the wrong folder, for example after a change of `dataLogDir`.
     pub fn standing(&self) -> Result<Option<Standing>, TakeoverError> {
         let [mut snapshots, mut logs] = self.open();
         if self.snapshots != self.logs {
             let of_log = folder::logs(&mut snapshots).map_err(|error| TakeoverError::Apache(error.into()))?;
             let of_snapshots = folder::snapshots(&mut logs).map_err(|error| TakeoverError::Apache(error.into()))?;
             if let Some((_, file)) = of_log.into_iter().chain(of_snapshots).next() {
-                let what = "log files belong into version-2 in dataLogDir, snapshots into that in dataDir".to_owned();
+                let what = "log files belong in dataLogDir/version-2, snapshots in dataDir/version-2".to_owned();
                 return Err(TakeoverError::Apache(StorageError::Foreign { file, offset: 0, what }));
             }
         }
         Standing::of(&mut snapshots, &mut logs).map_err(TakeoverError::Apache)
     }
 
-    /// Reads all of it.
+    /// Recovers the state and logs progress.
     ///
     /// # Errors
-    /// If an Apache server would not start on it, but for a torn end.
+    /// See [`folder::read`].
     pub fn read(&self, options: &folder::Options) -> Result<Option<Found>, TakeoverError> {
         let [mut snapshots, mut logs] = self.open();
         let mut reporter = Reporter::new();
@@ -89,10 +89,10 @@ impl ApacheFolders {
     }
 }
 
-/// Says whether Apache's folder or ours counts; none if Apache's has no data. `wants_end`: [`Judged::own`] has to be known.
+/// Decides which folder to use. Returns `None` if Apache's has no data. With `wants_end`, always reads [`Judged::own`].
 ///
 /// # Errors
-/// If one of them cannot be read.
+/// If either folder cannot be read.
 pub fn judge(options: &Options, apache: &ApacheFolders, wants_end: bool) -> Result<Option<Judged>, TakeoverError> {
     let Some(apache) = apache.standing()? else { return Ok(None) };
     let mut folder = storage_folder::open(options)?;
@@ -112,7 +112,7 @@ pub fn judge(options: &Options, apache: &ApacheFolders, wants_end: bool) -> Resu
     Ok(Some(Judged { decision, apache, own }))
 }
 
-/// Where our folder ends; none if it has no data.
+/// Returns `None` if our folder has no data.
 fn own_end(disk: &mut dyn crate::storage::disk::Disk, options: &Options) -> Result<Option<OwnEnd>, StorageError> {
     let how = recovery::Options {
         history_records_max: 1,
@@ -129,20 +129,20 @@ fn own_end(disk: &mut dyn crate::storage::disk::Disk, options: &Options) -> Resu
     Ok(Some(OwnEnd { zxid: tail.end.zxid, epochs, time_ms: history.last().and_then(time) }))
 }
 
-/// Notes that our folder counts, whatever Apache's holds: the operator says so.
+/// Saves the operator's decision to use our folder.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn keep_own(options: &Options, apache: Standing, own: &OwnEnd) -> Result<(), TakeoverError> {
     let mut folder = storage_folder::open(options)?;
     let is_member = options.ensemble.is_some();
     origin::keep_own(&mut *folder.disk, apache, own, is_member, is_member).map_err(TakeoverError::Own)
 }
 
-/// Puts what was found into our folder, which has no data.
+/// Writes the imported state to our folder, which must have no data.
 ///
 /// # Errors
-/// If there is no room, or the disk fails. The next start begins again.
+/// If the disk is full or fails. The next start repeats the import.
 pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option<Epochs>) -> Result<(), TakeoverError> {
     let mut folder = storage_folder::open(options)?;
     let disk = &mut *folder.disk;
@@ -169,13 +169,13 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     Ok(())
 }
 
-/// How Apache's folder is read for this server: a member can get from the others what is damaged.
+/// A standalone server refuses a corrupted log. A member can receive the missing part from the leader.
 pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
     let damage = if options.ensemble.is_some() { Damage::StopBefore } else { Damage::Refuse };
     folder::Options { tree: options.tree, damage, trusts_empty }
 }
 
-/// Writes what our folder holds in Apache's formats. `finish` puts the new files in their place; then our folder notes how they look.
+/// Exports our folder in Apache's formats. `finish` moves the new files into place, then `origin` is updated.
 ///
 /// # Errors
 /// If our folder is in use or damaged, or the new files cannot be written.
@@ -197,19 +197,19 @@ pub fn export(
     Ok(exported)
 }
 
-/// Why data could not be given back.
+/// Why an export failed.
 #[derive(Debug, Error)]
 pub enum GiveBackError {
-    /// Our folder.
+    /// Our folder cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// Reading it, or writing the new files.
+    /// Reading our folder or writing the new files failed.
     #[error(transparent)]
     Export(#[from] ExportError),
-    /// The new files could not be made durable, or put in their place.
-    #[error("the new folder could not be put in its place: {0}")]
+    /// Syncing or renaming the new files failed.
+    #[error("cannot move the exported folder into place: {0}")]
     Finish(io::Error),
-    /// What was written cannot be read, or our folder cannot note it.
+    /// Reading the new files or saving `origin` failed.
     #[error(transparent)]
     Noted(#[from] TakeoverError),
 }

@@ -1,4 +1,4 @@
-//! A file of Apache's as a stream of bytes, decompressed if its name says that it is compressed (`SnapStream`).
+//! Streams one of Apache's files, and decompresses it according to its extension (`SnapStream`).
 
 use std::io::{self, BufReader, Read};
 
@@ -14,18 +14,18 @@ const PIECE_LEN: usize = 256 << 10;
 const GZIP: &str = ".gz";
 const SNAPPY: &str = ".snappy";
 
-/// What begins a stream of snappy-java, before two version numbers of 4 bytes.
+/// Starts a snappy-java stream. Two version numbers of 4 bytes follow.
 const SNAPPY_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const SNAPPY_HEADER_LEN: usize = 16;
 /// The longest piece, compressed or not. Java's default is 32 KiB.
 const SNAPPY_PIECE_MAX: usize = 64 << 20;
 
-/// A name without the ending of a compressed file.
+/// Strips the compression extension.
 pub(super) fn plain_name(name: &str) -> &str {
     name.strip_suffix(GZIP).or_else(|| name.strip_suffix(SNAPPY)).unwrap_or(name)
 }
 
-/// Has `read` read a file from its beginning.
+/// Calls `read` with the decompressed content of a file.
 pub(super) fn with_file<T>(
     disk: &mut dyn Disk,
     name: &str,
@@ -44,7 +44,7 @@ pub(super) fn with_file<T>(
     result
 }
 
-/// What a failed read says: the disk's own error, or damage that decompression has met `offset` bytes in.
+/// Tells disk errors from corrupted data at `offset`.
 pub(super) fn read_failed(name: &str, offset: u64, error: io::Error) -> StorageError {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return StorageError::damaged(name, offset, "the file ends too early");
@@ -55,7 +55,7 @@ pub(super) fn read_failed(name: &str, offset: u64, error: io::Error) -> StorageE
     }
 }
 
-/// The file as it is.
+/// The raw bytes of a file.
 struct FileBytes<'a> {
     disk: &'a mut dyn Disk,
     file: FileId,
@@ -70,7 +70,7 @@ impl Read for FileBytes<'_> {
     }
 }
 
-/// What snappy-java's `SnappyOutputStream` has written: a header, then pieces with their compressed lengths before them.
+/// Decodes snappy-java's `SnappyOutputStream`: a header, then length-prefixed compressed blocks.
 struct SnappyBytes<R> {
     bytes: R,
     has_begun: bool,
@@ -79,31 +79,31 @@ struct SnappyBytes<R> {
 }
 
 impl<R: Read> SnappyBytes<R> {
-    /// Whether there was another piece.
+    /// Returns false at the end of the stream.
     fn next_piece(&mut self) -> io::Result<bool> {
         let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
         if !std::mem::replace(&mut self.has_begun, true) {
             let mut header = [0; SNAPPY_HEADER_LEN];
             self.bytes.read_exact(&mut header)?;
             if !header.starts_with(SNAPPY_MAGIC) {
-                return Err(invalid("this is not compressed with snappy"));
+                return Err(invalid("invalid snappy header"));
             }
         }
         let mut len = [0; 4];
-        // The end may be here, and nowhere else.
+        // The stream may only end between blocks.
         if self.bytes.read(&mut len[..1])? == 0 {
             return Ok(false);
         }
         self.bytes.read_exact(&mut len[1..])?;
         let len = u32::from_be_bytes(len) as usize;
         if len > SNAPPY_PIECE_MAX {
-            return Err(invalid("a compressed piece is too long"));
+            return Err(invalid("compressed snappy block is too long"));
         }
         let mut compressed = vec![0; len];
         self.bytes.read_exact(&mut compressed)?;
         let whole = snap::raw::decompress_len(&compressed).map_err(io::Error::other)?;
         if whole > SNAPPY_PIECE_MAX {
-            return Err(invalid("a piece is too long"));
+            return Err(invalid("snappy block is too long"));
         }
         self.piece.resize(whole, 0);
         snap::raw::Decoder::new().decompress(&compressed, &mut self.piece).map_err(io::Error::other)?;

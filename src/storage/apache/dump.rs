@@ -1,4 +1,4 @@
-//! What Apache's files hold, as the items of [`crate::storage::dump`]: for `zoo-server log dump|verify` and `snapshot dump|verify`.
+//! Presents Apache's files as [`crate::storage::dump`] items, for the `log` and `snapshot` commands.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use crate::tree::{self, AclId};
 use crate::wire::jute::Reader;
 use crate::wire::txn::{TxnDigest, TxnHeader};
 
-/// The number of the list that allows everything.
+/// The number of the open ACL.
 const OPEN_LIST: u32 = u32::MAX;
 
-/// Shows the items of one log file; whether all of it is sound. A torn end counts as sound: it may be one.
+/// Shows the items of one log file and returns whether it is valid. A torn tail counts as valid.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn log(disk: &mut dyn Disk, name: &str, show: &mut dyn FnMut(LogItem<'_>)) -> Result<bool, StorageError> {
     let len = disk.list()?.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.len);
     let mut log = TxnLog::open(disk, name)?;
@@ -58,17 +58,17 @@ pub fn log(disk: &mut dyn Disk, name: &str, show: &mut dyn FnMut(LogItem<'_>)) -
     Ok(is_sound)
 }
 
-/// Shows the items of one snapshot; whether it is whole. The whole tree is in memory meanwhile.
+/// Shows the items of one snapshot and returns whether it is valid. Loads the whole tree into memory.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn snapshot(
     disk: &mut dyn Disk,
     (zxid, name): (Zxid, &str),
     show: &mut dyn FnMut(SnapshotItem<'_>),
 ) -> Result<bool, StorageError> {
     let len = disk.list()?.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.len);
-    // No transaction follows: what was created while it was written is shown, too.
+    // No log is replayed, so keep the znodes that were created while the snapshot was written.
     let read = snap_file::read(disk, name, (zxid, Zxid::ZERO), tree::Options::default(), &mut |_| {});
     let Snapshot { tree, sessions, .. } = match read {
         Ok(snapshot) => snapshot,

@@ -1,6 +1,6 @@
-//! Our folder as Apache's: a snapshot, and the records behind it as a log.
+//! Exports our folder in Apache's formats: a snapshot, and a log with the records after it.
 //!
-//! The log is needed, too: an Apache server can only take back records that a leader does not have if they are in its log.
+//! A snapshot alone is not enough: Apache can only truncate uncommitted records if they are in its log.
 
 use std::io::{self, Write};
 
@@ -19,42 +19,42 @@ use crate::tree::{Tree, Version};
 use crate::wire::jute::Put;
 use crate::wire::txn::TxnDigest;
 
-/// Bytes of the snapshot that are put together at once.
+/// Bytes of the snapshot that are buffered before a write.
 const SLICE_LEN: usize = 256 << 10;
 
-/// The format version in the header of both kinds of file, after the first word.
+/// The format version in the header of snapshots and logs.
 const VERSION: i32 = 2;
-/// The number of the database: Apache's for snapshots, and for logs.
+/// The `dbid` values that Apache writes.
 const SNAPSHOT_DATABASE: i64 = -1;
 const LOG_DATABASE: i64 = 0;
 
-/// Why an export failed. What was written is to be removed.
+/// Why an export failed. The caller must remove the partial output.
 #[derive(Debug, Error)]
 pub enum ExportError {
-    /// Our own files.
+    /// Our files cannot be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// There is nothing to export.
     #[error("this server has no data")]
     Empty,
-    /// Apache's servers have no mark for this, and would vote.
+    /// The history is in doubt. Apache has no such mark, and would vote.
     #[error("this member may lack acknowledged writes: it must not vote before it has followed a leader")]
     InDoubt,
-    /// The new files.
+    /// A new file cannot be written.
     #[error("writing {file}: {error}")]
     Write {
-        /// Which.
+        /// The file name.
         file: String,
-        /// The system's words.
+        /// The cause.
         error: io::Error,
     },
 }
 
-/// Makes the new files: snapshots and epochs stand in one folder, logs in another, unless both are the same.
+/// Creates the exported files.
 pub trait Target {
-    /// A new file beside the snapshots.
+    /// Creates a snapshot or epoch file.
     fn snapshot(&mut self, name: &str) -> io::Result<Box<dyn Write>>;
-    /// A new file of the log.
+    /// Creates a log file.
     fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>>;
 }
 
@@ -73,7 +73,7 @@ pub struct Exported {
     pub epochs: Epochs,
 }
 
-/// Writes what `disk` holds in Apache's formats.
+/// Exports the data on `disk`.
 ///
 /// # Errors
 /// If our files are damaged, or the new ones cannot be written.
@@ -83,7 +83,7 @@ pub fn export(
     target: &mut dyn Target,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Exported, ExportError> {
-    // All of it is read first: what is damaged is not exported.
+    // Recover first, so that corrupted data is never exported.
     let Recovered { tree, sessions, snapshot, epochs, .. } = recovery::recover(disk, how, progress)?;
     let view = tree.view();
     if snapshot.is_none() && view.zxid() == Zxid::ZERO {
@@ -168,7 +168,7 @@ fn put_record(out: &mut dyn Write, payload: &[u8]) -> io::Result<()> {
     out.write_all(&[txn_log::END])
 }
 
-/// Writes a snapshot file. The page of `snap_file` has its form.
+/// Streams a snapshot file, buffering 256 KiB and one record. The module `snap_file` describes the format.
 pub fn write_snapshot(out: &mut dyn Write, version: Version, sessions: Vec<(SessionId, i32)>) -> io::Result<()> {
     let (zxid, digest) = (version.zxid(), version.digest());
     let mut sum = Adler32::new();
@@ -177,7 +177,7 @@ pub fn write_snapshot(out: &mut dyn Write, version: Version, sessions: Vec<(Sess
         sum.write(slice);
         out.write_all(slice)?;
         slice.clear();
-        // The checksum of all so far.
+        // The running checksum.
         Ok::<_, io::Error>(i64::from(sum.finish()))
     };
     let mut body = SnapWriter::unsigned(version, sessions);
@@ -188,7 +188,7 @@ pub fn write_snapshot(out: &mut dyn Write, version: Version, sessions: Vec<(Sess
     slice.put_i64(seal);
     slice.put_ustring("/");
     put(&mut slice)?;
-    // Releases before 3.6 do not read on.
+    // Releases before 3.6 ignore the rest.
     if digest != 0 {
         slice.put_i64(zxid.0);
         slice.put_i32(TxnDigest::VERSION);

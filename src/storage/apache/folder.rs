@@ -1,8 +1,8 @@
-//! Apache's data folder as a whole: the newest sound snapshot, and every record of the log behind it.
+//! Recovers Apache's data folder: loads the newest valid snapshot and replays the log.
 //!
-//! The result is what an Apache server has after a restart on the same files (`FileTxnSnapLog.restore`), sessions and zxid included. There are
-//! two differences. A torn last record is dropped, where Apache may refuse to start. And where Apache goes on in silence although
-//! something is missing, that is told ([`Found::doubts`]).
+//! The result equals Apache's state after a restart on the same files (`FileTxnSnapLog.restore`), including sessions
+//! and zxid. Damage that loses no transaction, such as a torn tail, is tolerated even where Apache refuses to start.
+//! Missing data that Apache ignores is reported in [`Found::doubts`].
 
 use std::collections::BTreeMap;
 
@@ -24,10 +24,10 @@ use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
 const SNAPSHOT_PREFIX: &str = "snapshot.";
 const LOG_PREFIX: &str = "log.";
 
-/// How to read it.
+/// Options of [`read`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// How the tree is to be.
+    /// Options of the tree.
     pub tree: tree::Options,
     /// What to do about damage.
     pub damage: Damage,
@@ -35,15 +35,15 @@ pub struct Options {
     pub trusts_empty: bool,
 }
 
-/// What to do about damage of the log in front of sound records.
+/// How to handle a corrupted record that is followed by valid ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Damage {
-    /// It is an error.
+    /// Return an error.
     #[default]
     Refuse,
-    /// Take what lies before it: others have the rest.
+    /// Stop before it, and also before a gap in the log. The leader has the rest.
     StopBefore,
-    /// Nothing behind this zxid is wanted. Damage is an error if it lies before.
+    /// Discard all transactions after this zxid. Earlier corruption is an error.
     CutAt(Zxid),
 }
 
@@ -53,13 +53,13 @@ pub struct Found {
     pub tree: Tree,
     /// Its sessions with their timeouts in ms.
     pub sessions: BTreeMap<SessionId, i32>,
-    /// The snapshot's file; none if the log is all there is.
+    /// The snapshot's file name. `None` if there is only a log.
     pub snapshot: Option<String>,
-    /// Transactions that were applied behind it.
+    /// Transactions replayed after the snapshot.
     pub transactions: u64,
     /// Log files that they came from.
     pub logs: usize,
-    /// What is missing or wrong, although an Apache server would go on with this state, too.
+    /// Problems that did not stop the import, but may mean that data is missing.
     pub doubts: Vec<String>,
     /// Records that were left out because of [`Damage::CutAt`] or [`Damage::StopBefore`], as far as they can be read.
     pub dropped: u64,
@@ -67,7 +67,7 @@ pub struct Found {
     pub digest_mismatches: (u64, Option<Zxid>),
 }
 
-/// A folder's snapshots or logs with the zxids in their names, rising.
+/// File names with their zxids, in ascending order.
 type Names = Vec<(Zxid, String)>;
 
 /// The files of a folder that begin with `prefix`.
@@ -79,18 +79,18 @@ fn names(disk: &mut dyn Disk, prefix: &str) -> Result<Names, DiskError> {
     Ok(found)
 }
 
-/// The snapshots in a folder with their zxids, rising.
+/// Lists the snapshots with their zxids, in ascending order.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn snapshots(disk: &mut dyn Disk) -> Result<Vec<(Zxid, String)>, DiskError> {
     names(disk, SNAPSHOT_PREFIX)
 }
 
-/// The log's files in a folder with their first zxids, rising.
+/// Lists the log files with their first zxids, in ascending order.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn logs(disk: &mut dyn Disk) -> Result<Vec<(Zxid, String)>, DiskError> {
     names(disk, LOG_PREFIX)
 }
@@ -103,23 +103,23 @@ pub fn epochs(snapshots: &mut dyn Disk) -> Result<(Option<Epoch>, Option<Epoch>)
     Ok((read_text(snapshots, ACCEPTED_NAME)?, read_text(snapshots, CURRENT_NAME)?))
 }
 
-/// The last sound record of the log.
+/// The last valid record of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     /// Its zxid.
     pub zxid: Zxid,
     /// When the transaction was made, ms since 1970.
     pub time_ms: i64,
-    /// Where it begins in its file.
+    /// Its offset in the file.
     pub offset: u64,
     /// Its checksum.
     pub sum: u32,
 }
 
-/// Where the log ends; none if it has no record.
+/// Finds the last valid record, if there is one.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn log_end(disk: &mut dyn Disk) -> Result<Option<LogEnd>, StorageError> {
     for (_, name) in logs(disk)?.into_iter().rev() {
         let mut log = TxnLog::open(disk, &name)?;
@@ -146,10 +146,11 @@ pub fn log_end(disk: &mut dyn Disk) -> Result<Option<LogEnd>, StorageError> {
     Ok(None)
 }
 
-/// Reads everything; none if there is neither a snapshot nor a log. `snapshots` and `logs` are `version-2` in `dataDir` and in `dataLogDir`.
+/// Recovers the state. Returns `None` if there is no data. `snapshots` and `logs` are `version-2` in `dataDir` and in
+/// `dataLogDir`.
 ///
 /// # Errors
-/// If an Apache server would not start on it, but for a torn end: with file and offset.
+/// If a required file is unreadable, corrupted or missing. The error names file and offset.
 pub fn read(
     snapshots: &mut dyn Disk,
     logs: &mut dyn Disk,
@@ -159,7 +160,7 @@ pub fn read(
     let end = log_end(logs)?.map_or(Zxid::ZERO, |end| end.zxid);
     let end = if let Damage::CutAt(last) = options.damage { end.min(last) } else { end };
     match read_followed(snapshots, logs, options, end, progress)? {
-        // The snapshot has znodes whose creation is in the part that is missing.
+        // The snapshot has znodes that were created in the gap. Read it again and keep them.
         Read::Again { followed_through } => {
             match read_followed(snapshots, logs, options, followed_through, progress)? {
                 Read::All(found) => Ok(found.map(|found| *found)),
@@ -173,13 +174,13 @@ pub fn read(
 /// The result of [`read_followed`].
 enum Read {
     All(Option<Box<Found>>),
-    /// The log has a gap behind this zxid, and the snapshot has later changes.
+    /// The log has a gap after this zxid, and the snapshot has later changes.
     Again {
         followed_through: Zxid,
     },
 }
 
-/// As [`read`], if the log has everything from the snapshot through `followed_through`.
+/// Like [`read`], but assumes that the log is complete from the snapshot through `followed_through`.
 fn read_followed(
     snapshots: &mut dyn Disk,
     logs: &mut dyn Disk,
@@ -217,7 +218,6 @@ fn read_followed(
     }
     if let Some(damage) = start.passed_over {
         if let Some(gap) = doubts.first() {
-            // The older snapshot is of no use.
             tracing::error!(gap, "an older snapshot cannot replace the damaged one");
             return Err(damage);
         }
@@ -238,7 +238,7 @@ fn read_followed(
         ));
     }
     end_lost_sessions(&mut applied);
-    // Clients that came while Apache's server ran have its passwords.
+    // Sessions that Apache created have Apache's passwords.
     applied.tree.change_session_key(KeyChange::Withdraw);
     Ok(Read::All(Some(Box::new(Found {
         tree: applied.tree,
@@ -268,13 +268,13 @@ fn end_lost_sessions(applied: &mut Applied) {
 struct Start {
     applied: Applied,
     name: Option<String>,
-    /// The newest change that may be in it.
+    /// The newest change that the fuzzy snapshot may contain.
     newest: Zxid,
-    /// The damage of a newer snapshot.
+    /// Why a newer snapshot was skipped.
     passed_over: Option<StorageError>,
 }
 
-/// The newest snapshot that is whole, or an empty tree if the log has everything.
+/// Loads the newest valid snapshot, or an empty tree if the log is trusted to be complete.
 fn start(
     disk: &mut dyn Disk,
     logs: &Names,
@@ -315,25 +315,25 @@ fn start(
     Ok(Some(Start { applied, name: None, newest: Zxid::ZERO, passed_over: None }))
 }
 
-/// The log as it is applied.
+/// The state of the log replay.
 struct Replay<'a> {
     applied: Applied,
     options: &'a Options,
     dropped: u64,
     doubts: Vec<String>,
-    /// Nothing more is wanted.
+    /// All further records are dropped.
     is_cut: bool,
-    /// Behind this zxid something is missing: the first such place.
+    /// The last zxid before the first gap.
     gap: Option<Zxid>,
-    /// A record that is not as it was written. It does no harm if nothing is missing behind it: the state may have it already, or a power cut
-    /// has torn it.
+    /// A corrupted record. It is harmless if the next valid record leaves no gap: it was a torn write, or the snapshot
+    /// contains it.
     suspect: Option<Suspect>,
 }
 
 /// See [`Replay::suspect`].
 struct Suspect {
     damage: StorageError,
-    /// It ends its file. Whoever wrote it may have been killed, and went on in a new epoch.
+    /// The record is the last of its file. The server may have been killed, and continued in a new epoch.
     is_torn: bool,
 }
 
@@ -359,7 +359,7 @@ impl Replay<'_> {
                 }
                 Ok(Next::End { .. }) => break Ok(()),
                 Ok(Next::Torn { offset }) => {
-                    let damage = StorageError::damaged(name, offset, "a record is not as it was written");
+                    let damage = StorageError::damaged(name, offset, "corrupted record");
                     self.suspect = Some(Suspect { damage, is_torn: true });
                     break Ok(());
                 }
@@ -377,11 +377,11 @@ impl Replay<'_> {
         result
     }
 
-    /// Transactions are lost to damage.
+    /// Handles corruption that loses transactions.
     fn damaged(&mut self, damage: StorageError) -> Result<(), StorageError> {
         let last = self.applied.tree.view().zxid();
         match self.options.damage {
-            // All that is wanted lies before it.
+            // The corruption is after the cut.
             Damage::CutAt(cut) if last >= cut => {}
             Damage::Refuse | Damage::CutAt(_) => return Err(damage),
             Damage::StopBefore => self.doubts.push(damage.to_string()),

@@ -1,7 +1,8 @@
-//! Puts a state that was read from Apache's folder into our empty one.
+//! Writes an imported state to our empty folder.
 //!
-//! It is installed as a leader's snapshot is. The name of the first segment is what makes it count: after a power cut before that, our folder
-//! has no data, and the next start begins again. The epochs are durable before, so no promise is forgotten.
+//! The state is installed like a snapshot from a leader. Renaming the first segment is the commit point: after an
+//! earlier power cut our folder has no data, and the next start repeats the import. The epochs are saved first, so no
+//! promise is lost.
 
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};
@@ -21,20 +22,20 @@ pub fn epochs_of(apache: &Standing, last: Zxid) -> Result<Epochs, StorageError> 
     epochs::of_apache(apache.accepted, apache.current, last)
 }
 
-/// The data that are written into our folder.
+/// The input of [`install`].
 pub struct Import {
     /// The state.
     pub found: Found,
     /// For a member of an ensemble.
     pub epochs: Option<Epochs>,
-    /// Where it comes from.
+    /// The summary of the source folder, for `origin`.
     pub apache: Standing,
 }
 
 /// Installs the state. `tail` is the end of our log, which must be empty. `log_ids` are random.
 ///
 /// # Errors
-/// As the disk's. Then our folder has no data, or all of it.
+/// If the disk fails. Our folder then has all of the data or none.
 pub fn install(
     disk: &mut dyn Disk,
     import: Import,
@@ -64,7 +65,7 @@ pub fn install(
     origin::save(disk, &Origin { apache, own })
 }
 
-/// Has the core work until `is_done` says so of a report.
+/// Drives the core until `is_done` returns true for a report.
 fn work(
     core: &mut LogCore,
     disk: &mut dyn Disk,

@@ -1,7 +1,7 @@
 //! Apache's own formats: the snapshot that a leader sends to a learner, and the files of a data folder.
 //!
-//! Behind a SNAP packet a leader sends its whole state (`SerializeUtils.serializeSnapshot`): no header, no checksum, no digest
-//! and no zxid (that stands in the packet), and then a word to say that it was all (`LearnerHandler`):
+//! After a SNAP packet the leader sends its whole state (`SerializeUtils.serializeSnapshot`) and a signature
+//! (`LearnerHandler`). There is no header, checksum or digest, and the zxid is in the packet. A "list" is an ACL:
 //!
 //! ```text
 //! i32 sessions, each: i64 id, i32 timeout in ms
@@ -16,9 +16,8 @@
 //!
 //! A file `snapshot.<zxid>` of Apache holds the same up to the "/", between a header and a checksum.
 //!
-//! Ours are exact: the state right behind the packet's zxid. Apache's are not, since its leader changes the tree while it writes
-//! it: there may be later changes in it. All of those are sent again as transactions, and what they do twice they do once:
-//! see [`SnapReader`] for the two cases in which that needs help.
+//! Our snapshots hold the exact state at the packet's zxid. Apache's are fuzzy: they may contain later changes. The
+//! leader sends these changes again as idempotent transactions. [`SnapReader`] handles the two exceptions.
 
 mod bytes;
 pub mod dump;
@@ -38,10 +37,10 @@ pub use write::SnapWriter;
 
 /// The end of the znodes.
 const END_OF_ZNODES: &str = "/";
-/// What a leader sends behind its snapshot.
+/// The leader sends this after the snapshot.
 const SIGNATURE: &str = "BenWasHere";
-/// The number of the list that allows everything, which is in no table.
+/// The number of the open ACL, which is not in the ACL table.
 const OPEN_LIST: i64 = -1;
-/// Bytes of a znode behind its data: number of its list, and the stat.
+/// Bytes after a znode's data: the ACL number and the stat.
 const ZNODE_TAIL_LEN: usize = 8 + 4 * 8 + 3 * 4 + 2 * 8;
 const _: () = assert!(ZNODE_TAIL_LEN == 68);

@@ -1,7 +1,8 @@
-//! Whose data are the newest, when Apache's folder and ours lie side by side.
+//! Decides whether Apache's folder or ours has the newest data.
 //!
-//! The file `origin` in our folder says how Apache's folder looked when we took it over, or wrote it. If it looks the same at a start, no Apache
-//! server has run since. Otherwise [`decide`] says which of the two counts, so that an old folder never wins in silence.
+//! The file `origin` in our folder summarizes Apache's folder at the last import or export. If the summary still
+//! matches at startup, Apache has not run since. Otherwise [`decide`] compares both folders, so that a stale one is
+//! never used silently.
 //!
 //! ```text
 //!  offset size
@@ -33,7 +34,7 @@ const MAGIC: &[u8; 8] = b"zoorigin";
 const VERSION: u32 = 1;
 const CRC: usize = 76;
 
-/// How Apache's folder looks.
+/// A summary of Apache's folder that changes when Apache writes to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// `acceptedEpoch`, if there is such a file.
@@ -47,10 +48,10 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Looks at `version-2` in `dataDir` and in `dataLogDir`; none if there are no data.
+    /// Summarizes `version-2` in `dataDir` and in `dataLogDir`. Returns `None` if there is no data.
     ///
     /// # Errors
-    /// As the disks', or if an epoch is no number.
+    /// If a disk fails or an epoch file is invalid.
     pub fn of(snapshots: &mut dyn Disk, logs: &mut dyn Disk) -> Result<Option<Self>, StorageError> {
         let snapshot = folder::snapshots(snapshots)?.last().map(|(zxid, _)| *zxid);
         let log_end = folder::log_end(logs)?;
@@ -66,17 +67,17 @@ impl Standing {
         self.log_end.map_or(Zxid::ZERO, |end| end.zxid).max(self.snapshot)
     }
 
-    /// When the last transaction was made, ms since 1970; 0 if nothing tells.
+    /// The time of the last transaction in ms since 1970, or 0 if unknown.
     fn time_ms(&self) -> i64 {
         self.log_end.map_or(0, |end| end.time_ms)
     }
 
-    /// Whether it has nothing that the other lacks, as far as the last transactions tell.
+    /// Whether the last transaction is no later than that of `other`, by both zxid and time.
     fn is_within(&self, other: &Self) -> bool {
         self.last() <= other.last() && self.time_ms() <= other.time_ms()
     }
 
-    /// What an election compares.
+    /// The current epoch and last zxid, as an election compares them.
     pub fn rank(&self) -> (Epoch, Zxid) {
         (self.current.unwrap_or_else(|| self.last().epoch()), self.last())
     }
@@ -85,16 +86,16 @@ impl Standing {
 /// The content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// How Apache's folder looked.
+    /// Apache's folder at the time of saving.
     pub apache: Standing,
     /// The last zxid of our folder then, if both folders had the same state; otherwise [`OTHER_STATE`].
     pub own: Zxid,
 }
 
-/// Apache's folder does not have what ours has.
+/// Means that the two folders had different states.
 pub const OTHER_STATE: Zxid = Zxid(-1);
 
-/// Where our own folder ends.
+/// The end of our history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnEnd {
     /// The last transaction.
@@ -113,7 +114,7 @@ impl OwnEnd {
     }
 }
 
-/// Which folder counts.
+/// Which folder to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Ours.
@@ -122,11 +123,11 @@ pub enum Decision {
     OwnInDoubt,
     /// Apache's.
     Apache,
-    /// Both have changed, and only the operator knows.
+    /// The folders have diverged, and the operator must choose.
     Unknown,
 }
 
-/// Says which folder counts. `own` is none if ours has no data.
+/// Decides which folder to use. `own` is `None` if ours has no data.
 pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
     let Some(own) = own else { return Decision::Apache };
     match origin {
@@ -136,15 +137,15 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         }
         // No Apache server has written since. Files may have been purged.
         Some(origin) if apache.is_within(&origin.apache) => Decision::Own,
-        // Both have the same: the power went before that was noted.
+        // The states are equal: the power failed before `origin` was saved.
         _ if own.is_end_of(apache) => Decision::Own,
-        // Nothing would be lost.
+        // Only Apache's folder has advanced.
         Some(origin) if origin.own == own.zxid && apache.last() >= own.zxid => Decision::Apache,
         _ if is_member && apache.rank() > (own.epochs.current, own.zxid) => Decision::Apache,
         Some(_) if is_member => Decision::OwnInDoubt,
         Some(_) => Decision::Unknown,
         None if is_member => Decision::Own,
-        // An earlier release began beside Apache's folder and left no word, or the power went before there was one.
+        // An earlier release wrote no `origin`, or the power failed before it was saved.
         None if own.zxid >= apache.last() && own.time_ms.is_none_or(|time_ms| time_ms >= apache.time_ms()) => {
             Decision::Own
         }
@@ -155,7 +156,7 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
 /// Reads the file; none if it is missing or damaged. Then [`decide`] compares the folders.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn read(disk: &mut dyn Disk) -> Result<Option<Origin>, StorageError> {
     if !disk.list()?.iter().any(|entry| entry.name == NAME) {
         return Ok(None);
@@ -185,10 +186,10 @@ pub fn read(disk: &mut dyn Disk) -> Result<Option<Origin>, StorageError> {
     Ok(Some(Origin { apache, own: zxid(16) }))
 }
 
-/// Saves the file; durable when this returns. Nothing is under way on the disk.
+/// Saves the file durably. The disk must be idle.
 ///
 /// # Errors
-/// As the disk's. The file is then as before.
+/// If the disk fails. The file then has its old or its new content.
 pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     let Origin { apache, own } = origin;
     let mut block = BlockBuf::zeroed(BLOCK_LEN);
@@ -211,11 +212,11 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     epochs::replace_file(disk, NAME, block)
 }
 
-/// Notes that our folder counts beside Apache's. A member keeps the promises of both servers. With `in_doubt`, Apache's server may have
-/// acknowledged transactions that ours lacks. Nothing is under way on the disk.
+/// Saves the decision to use our folder. A member keeps the higher accepted epoch. `in_doubt` means that Apache may
+/// have acknowledged transactions that our folder lacks. The disk must be idle.
 ///
 /// # Errors
-/// As the disk's.
+/// If the disk fails.
 pub fn keep_own(
     disk: &mut dyn Disk,
     apache: Standing,
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_read_back_and_a_damaged_one_says_nothing() {
+    fn the_file_is_read_back_and_a_damaged_one_is_ignored() {
         let mut disk = SimDisk::new(1);
         assert_eq!(read(&mut disk), Ok(None));
         for apache in [standing(3, 7, 5), Standing { log_end: None, current: Some(Epoch(0)), ..standing(3, 7, 5) }] {
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_folder_never_wins_in_silence() {
+    fn an_old_folder_never_wins_silently() {
         let then = standing(2, 10, 1000);
         let origin = Origin { apache: then, own: Zxid::new(Epoch(2), 10) };
         let own = |epoch, counter, time_ms| {
@@ -281,14 +282,14 @@ mod tests {
                 Decision::Apache,
                 "only Apache's went on"
             );
-            // Both went on.
+            // Both folders have advanced.
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };
             assert_eq!(decide(&later, Some(&origin), Some(&own(2, 50, 2000))), expected);
             let expected = if is_member { Decision::OwnInDoubt } else { Decision::Unknown };
             assert_eq!(decide(&later, Some(&origin), Some(&own(2, 70, 2000))), expected);
             let purged = Standing { log_end: None, ..then };
             assert_eq!(decide(&purged, Some(&origin), Some(&own(2, 10, 1000))), Decision::Own, "files are gone");
-            // It was chosen beside data of Apache's that it does not have.
+            // The operator chose ours although Apache's had other data.
             let chosen = Origin { own: OTHER_STATE, ..origin };
             assert_ne!(decide(&later, Some(&chosen), Some(&own(2, 70, 2000))), Decision::Apache);
             // A folder of an earlier release.

@@ -1,4 +1,4 @@
-//! The body of Apache's snapshot into a tree, from bytes as they come.
+//! Incremental parser that builds a tree from the body of Apache's snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,12 @@ use crate::wire::jute::{DecodeError, Reader};
 /// The server's own znodes.
 const PROC_PREFIX: &str = "/zookeeper";
 
-/// How much is taken from the other side.
+/// Size limits for the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The longest record: a path and data, or a list. More than this is an error, and so is never kept.
+    /// The longest path, data or ACL. A longer one is rejected before it is buffered.
     pub record_bytes_max: usize,
-    /// All of it.
+    /// The longest snapshot.
     pub body_bytes_max: u64,
 }
 
@@ -30,23 +30,23 @@ impl Default for Limits {
     }
 }
 
-/// Why what came is no snapshot. The connection is of no more use then.
+/// Why a snapshot is invalid. The stream cannot be used afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SnapError {
-    /// A length or a count that no sender writes.
-    #[error("the snapshot, {offset} bytes in: a length of {len} for {what}")]
+    /// An invalid length or count.
+    #[error("invalid snapshot at offset {offset}: a length of {len} for {what}")]
     BadLength {
-        /// Bytes before it.
+        /// The offset in the body.
         offset: u64,
-        /// What was to follow.
+        /// The field that the length belongs to.
         what: &'static str,
-        /// As it stands there.
+        /// The invalid value.
         len: i64,
     },
-    /// Something else that no sender writes.
-    #[error("the snapshot, {offset} bytes in: {what}")]
+    /// Other invalid content.
+    #[error("invalid snapshot at offset {offset}: {what}")]
     Malformed {
-        /// Bytes before it.
+        /// The offset in the body.
         offset: u64,
         /// The fault that was found.
         what: String,
@@ -54,37 +54,37 @@ pub enum SnapError {
     /// More bytes than the limit.
     #[error("the snapshot has more than {0} bytes")]
     TooLong(u64),
-    /// The znodes are no tree.
-    #[error("the snapshot: {0}")]
+    /// The znodes do not form a tree.
+    #[error("invalid snapshot: {0}")]
     NoTree(#[from] LoadError),
-    /// It was to be taken before all of it was there.
+    /// The input ended early.
     #[error("the snapshot ends after {0} bytes")]
     Incomplete(u64),
 }
 
-/// What became of pushed bytes.
+/// The result of [`SnapReader::push`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pushed {
-    /// All were taken, and more are needed.
+    /// All bytes were consumed, and more are needed.
     More,
-    /// The snapshot is complete: so many of the bytes belonged to it; what follows are packets again.
+    /// The snapshot is complete. The remaining bytes are not part of it.
     Complete {
-        /// Bytes taken.
+        /// Bytes consumed.
         used: usize,
     },
 }
 
-/// Reads the body of a snapshot that may be a little newer in places than the zxid that it is sent with.
+/// Reads the body of a fuzzy snapshot, which may contain changes after its zxid.
 ///
-/// Whatever in it is newer comes again as a transaction. Two things would not become right by that, and are seen to here:
+/// These changes are replayed as transactions. Two cases need special handling:
 ///
-/// - A znode created behind the zxid is left out, and so created by its transaction as on every other server. (Apache keeps
-///   it, and then passes over the creation.)
-/// - A znode may name a list that came into the table behind it (ZOOKEEPER-3306). It is one whose list was changed behind the
-///   zxid; until that transaction comes it gets a list that allows nobody anything.
+/// - A znode created after the zxid is left out, so that its transaction creates it as on every other server. (Apache
+///   keeps it and skips the creation.)
+/// - A znode may refer to an ACL that is missing from the table (ZOOKEEPER-3306), because the ACL was set after the
+///   zxid. The znode denies all access until that transaction is replayed.
 pub struct SnapReader {
     zxid: Zxid,
-    /// Transactions up to here follow.
+    /// The caller replays transactions up to this zxid.
     followed_through: Zxid,
     /// Whether "BenWasHere" ends it.
     is_signed: bool,
@@ -99,11 +99,11 @@ pub struct SnapReader {
     /// Paths left out.
     left_out: BTreeSet<Box<str>>,
     stage: Stage,
-    /// How far the list that is coming was looked through, and how many of its entries are still to come.
+    /// For a partly received ACL: the bytes scanned and the number of entries left.
     scan: Option<(usize, u32)>,
-    /// Bytes of a record of which others are still to come.
+    /// The start of an incomplete record.
     kept: Vec<u8>,
-    /// No record can be complete before so many bytes are kept.
+    /// Bytes needed before parsing can continue.
     wanted: usize,
     /// Bytes of all records so far.
     taken: u64,
@@ -120,11 +120,11 @@ enum Stage {
     Complete,
 }
 
-/// A step in reading.
+/// The result of parsing one record.
 enum Step {
-    /// A record of so many bytes was taken.
+    /// This many bytes were consumed.
     Taken(usize),
-    /// It takes at least so many bytes.
+    /// At least this many bytes are needed.
     Wants(usize),
 }
 
@@ -158,7 +158,7 @@ impl SnapReader {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
     }
 
-    /// The latest change that a znode names, apart from the server's own znodes.
+    /// The highest zxid in any stat outside `/zookeeper`.
     pub fn newest(&self) -> Zxid {
         self.newest
     }
@@ -168,15 +168,15 @@ impl SnapReader {
         self.part.len() as u64
     }
 
-    /// Whether all of it is there.
+    /// Whether the whole body was read.
     pub fn is_complete(&self) -> bool {
         self.stage == Stage::Complete
     }
 
-    /// Takes the next bytes, in pieces of any length.
+    /// Consumes the next bytes. The input may be split anywhere.
     ///
     /// # Errors
-    /// [`SnapError`], behind which this reader is of no more use.
+    /// If the input is invalid. The reader cannot be used afterwards.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Pushed, SnapError> {
         if self.is_complete() {
             return Ok(Pushed::Complete { used: 0 });
@@ -223,10 +223,10 @@ impl SnapReader {
         Ok(Pushed::More)
     }
 
-    /// The tree as it was behind the zxid, and the sessions with their timeouts in ms.
+    /// Returns the tree, and the sessions with their timeouts in ms.
     ///
     /// # Errors
-    /// If it is not complete, or the znodes are no tree.
+    /// If the snapshot is incomplete or the znodes do not form a tree.
     pub fn finish(self) -> Result<(Tree, BTreeMap<SessionId, i32>), SnapError> {
         if !self.is_complete() {
             return Err(SnapError::Incomplete(self.taken + self.kept.len() as u64));
@@ -264,7 +264,7 @@ impl SnapReader {
                     Ok(end) => end,
                     Err(wanted) => return Ok(Step::Wants(wanted)),
                 };
-                let unreadable = |error: DecodeError| self.malformed(format!("a list that cannot be read: {error}"));
+                let unreadable = |error: DecodeError| self.malformed(format!("invalid ACL: {error}"));
                 let number = reader.i64().map_err(unreadable)?;
                 let list = AclList::decode(&mut reader).map_err(unreadable)?;
                 let id = self.loader.insert_acl(&list);
@@ -284,20 +284,19 @@ impl SnapReader {
                         self.stage = Stage::Complete;
                         Ok(Step::Taken(path_len))
                     }
-                    _ => Err(self.malformed(format!("no {SIGNATURE:?} behind the znodes"))),
+                    _ => Err(self.malformed(format!("no {SIGNATURE:?} after the znodes"))),
                 }
             }
             Stage::Complete => Ok(Step::Taken(0)),
         }
     }
 
-    /// A count of things to follow.
     fn count(&self, reader: &mut Reader<'_>, what: &'static str) -> Result<u32, SnapError> {
         let count = reader.i32().map_err(|error| self.malformed(error.to_string()))?;
         u32::try_from(count).map_err(|_| SnapError::BadLength { offset: self.taken, what, len: count.into() })
     }
 
-    /// The length that stands at `at` of a record; nothing if it is not there yet. -1 is null where that is allowed.
+    /// Reads the length at offset `at`, or `None` if it has not arrived yet. -1 means null.
     fn len_at(&self, bytes: &[u8], at: usize, what: &'static str) -> Result<Option<i32>, SnapError> {
         let Some(field) = bytes.get(at..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
         let len = i32::from_be_bytes(*field);
@@ -307,7 +306,7 @@ impl SnapReader {
         Ok(Some(len))
     }
 
-    /// Where a list ends, or how many bytes it takes to see more of it. What was looked through once is not again.
+    /// Returns the end of an ACL, or the number of bytes needed to continue. Resumes the previous scan.
     fn list_end(&mut self, bytes: &[u8]) -> Result<Result<usize, usize>, SnapError> {
         let (mut at, mut left) = match self.scan {
             Some(scan) => scan,
@@ -374,7 +373,7 @@ impl SnapReader {
         Ok(Step::Taken(end))
     }
 
-    /// The list that allows nobody anything.
+    /// The ACL that denies all access.
     fn closed_list(&mut self) -> AclId {
         let loader = &mut self.loader;
         *self.closed_list.get_or_insert_with(|| {

@@ -1,14 +1,15 @@
-//! A file `snapshot.<zxid>` of Apache's (`FileSnap`). Its body is what a leader sends, without the last word:
+//! Reads Apache's `snapshot.<zxid>` files (`FileSnap`). The body is the same as after a SNAP packet, without the
+//! signature:
 //!
 //! ```text
 //! i32 "ZKSN", i32 version 2, i64 -1
-//! body (see the module's page)
+//! body (see the parent module)
 //! i64 Adler-32 of everything before it, ustring "/"
 //! i64 zxid, i32 version of the digest, i64 digest, and again checksum and "/" (since 3.6)
 //! i64 the last zxid, and again checksum and "/" (since 3.9)
 //! ```
 //!
-//! The last two parts tell the zxid up to which there may be later changes in the body.
+//! The last two parts give the newest zxid that the fuzzy body may contain.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -24,7 +25,7 @@ use crate::tree::{self, Tree};
 
 pub(super) const MAGIC: &[u8; 4] = b"ZKSN";
 pub(super) const HEADER_LEN: usize = 16;
-/// Behind each checksum.
+/// Follows each checksum.
 const SEAL_END: &[u8] = b"\0\0\0\x01/";
 /// A checksum and "/".
 const SEAL_LEN: usize = 13;
@@ -39,14 +40,11 @@ pub struct Snapshot {
     pub tree: Tree,
     /// The sessions with their timeouts in ms.
     pub sessions: BTreeMap<SessionId, i32>,
-    /// The newest change that may be in it.
+    /// The newest change that the tree may contain.
     pub newest: Zxid,
 }
 
-/// Reads the snapshot of `zxid`. `log_end` is the last zxid of the log: later znodes will not be created again.
-///
-/// # Errors
-/// If the disk fails, or anything of the file is not as it was written.
+/// Calls [`read_snapshot`] on a file, which may be compressed.
 pub(super) fn read(
     disk: &mut dyn Disk,
     name: &str,
@@ -59,8 +57,8 @@ pub(super) fn read(
 
 /// Reads an uncompressed snapshot file from a stream. Besides the tree, it buffers one record and 256 KiB.
 ///
-/// Znodes created after `zxid` and up to `log_end` are left out, because the caller replays their creation. `name` appears in errors.
-/// `progress` receives the number of bytes read.
+/// Znodes created after `zxid` and up to `log_end` are left out, because the caller replays their creation. `name`
+/// appears in errors. `progress` receives the number of bytes read.
 ///
 /// # Errors
 /// If the stream fails, is corrupted or exceeds the limits.
@@ -75,7 +73,7 @@ pub fn read_snapshot(
     let mut sealed = Sealed { name, bytes, sum: Adler32::new(), taken: 0 };
     let header: [u8; HEADER_LEN] = sealed.array()?;
     if !header.starts_with(MAGIC) {
-        return Err(StorageError::damaged(name, 0, "this is not a snapshot of Apache's"));
+        return Err(StorageError::damaged(name, 0, "invalid header for an Apache ZooKeeper snapshot"));
     }
     let mut reader = SnapReader::of_file(options, zxid, log_end, limits);
     let rest = sealed.body(&mut reader, progress)?;
@@ -85,7 +83,7 @@ pub fn read_snapshot(
     Ok(Snapshot { tree, sessions, newest })
 }
 
-/// A file whose bytes are summed up as they are taken.
+/// A stream with a running checksum.
 struct Sealed<'a> {
     name: &'a str,
     bytes: &'a mut dyn Read,
@@ -106,7 +104,7 @@ impl Sealed<'_> {
         Ok(array)
     }
 
-    /// Gives the body to the reader; the bytes behind it that were read already.
+    /// Feeds the body to the reader. Returns the bytes that were read past its end.
     fn body(&mut self, reader: &mut SnapReader, progress: &mut dyn FnMut(u64)) -> Result<Vec<u8>, StorageError> {
         let mut piece = vec![0; PIECE_LEN];
         loop {
@@ -126,7 +124,7 @@ impl Sealed<'_> {
         }
     }
 
-    /// Compares the checksums. The latest zxid that the parts behind the body name.
+    /// Verifies the checksums and returns the highest zxid in the trailer.
     fn trailer(&mut self, mut rest: Vec<u8>) -> Result<Zxid, StorageError> {
         // The trailer is at most this long. Anything after it is ignored.
         let len_max = (3 * SEAL_LEN + DIGEST_LEN + LAST_ZXID_LEN + 1) as u64;
@@ -142,7 +140,7 @@ impl Sealed<'_> {
             DIGEST.. => &[DIGEST_LEN],
             // A server that keeps no digests writes only this.
             LAST_ZXID => &[LAST_ZXID_LEN],
-            // Nobody needs a part that was cut off.
+            // These parts are optional, so a truncated one is ignored.
             _ => &[],
         };
         for &len in parts {

@@ -1,13 +1,13 @@
-//! A file `log.<zxid>` of Apache's (`FileTxnLog`). Its name has the first zxid in it.
+//! Reads Apache's `log.<zxid>` files (`FileTxnLog`). The name contains the first zxid.
 //!
 //! ```text
 //! i32 "ZKLG", i32 version 2, i64 number of the database
 //! records, each: i64 Adler-32 of the transaction, i32 length, the transaction, u8 'B'
-//! zeros, which were reserved for more
+//! preallocated zeros
 //! ```
 //!
-//! Apache has no chain between records. So a record that is not whole is the torn end of the log if no sound record lies behind it, and
-//! damage otherwise.
+//! Apache does not chain its checksums. So an invalid record counts as corrupted if a valid record follows, and
+//! otherwise as a torn write.
 
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError, FileId};
@@ -26,7 +26,7 @@ const RECORD_LEN_MAX: usize = 512 << 20;
 /// Bytes read at once.
 const PIECE_LEN: usize = 256 << 10;
 
-/// One file of the log, open.
+/// An open log file.
 pub struct TxnLog {
     file: FileId,
     name: String,
@@ -38,14 +38,14 @@ pub struct TxnLog {
     has_ended: bool,
 }
 
-/// A sound record.
+/// A valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRecord<'a> {
     /// Where it begins in the file.
     pub offset: u64,
     /// The transaction, with header and digest.
     pub payload: &'a [u8],
-    /// The checksum of it.
+    /// The checksum of the payload.
     pub sum: u32,
 }
 
@@ -54,28 +54,28 @@ pub struct LogRecord<'a> {
 pub enum Next<'a> {
     /// A record.
     Record(LogRecord<'a>),
-    /// The file ends here, or nothing but reserved room follows.
+    /// The file ends, or only preallocated space follows.
     End {
-        /// Where.
+        /// The offset in the file.
         offset: u64,
     },
-    /// A write that was cut off: no sound record lies behind it.
+    /// A torn write: no valid record follows.
     Torn {
         /// Where it begins.
         offset: u64,
     },
-    /// This is not what was written, and a sound record lies behind it.
+    /// An invalid file header, or a corrupted record that is followed by a valid one.
     Damaged {
-        /// Where.
+        /// The offset in the file.
         offset: u64,
         /// The fault that was found.
         what: &'static str,
-        /// Where the next sound record begins. The log goes on there if it is read on.
+        /// The offset of the next valid record, where reading continues.
         next: Option<u64>,
     },
 }
 
-/// What stands at a place.
+/// The content at an offset.
 enum Found {
     Record(usize),
     Zeros,
@@ -86,26 +86,26 @@ impl TxnLog {
     /// Opens a file.
     ///
     /// # Errors
-    /// As the disk's.
+    /// If the disk fails.
     pub fn open(disk: &mut dyn Disk, name: &str) -> Result<Self, DiskError> {
         let file = disk.open(name)?;
         Ok(Self { file, name: name.to_owned(), buffer: Vec::new(), at: 0, base: 0, has_ended: false })
     }
 
-    /// Its name.
+    /// The file name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Lets go of it.
+    /// Closes the file.
     pub fn close(self, disk: &mut dyn Disk) {
         disk.close(self.file);
     }
 
-    /// What comes next. Behind damage, the next sound record; behind the end, the end again.
+    /// Reads the next item. After corruption, continues at the next valid record. After the end, returns the end again.
     ///
     /// # Errors
-    /// As the disk's.
+    /// If the disk fails.
     pub fn next(&mut self, disk: &mut dyn Disk) -> Result<Next<'_>, DiskError> {
         if self.base == 0 && self.at == 0 && !self.begin(disk)? {
             // The header is written with the first record.
@@ -161,7 +161,7 @@ impl TxnLog {
     fn fill(&mut self, disk: &mut dyn Disk, start: usize, len: usize) -> Result<bool, DiskError> {
         while self.buffer.len() < start + len {
             let before = self.buffer.len();
-            // Never by a length that only the file claims.
+            // Grow in steps, because `len` may be corrupted.
             self.buffer.resize(before + PIECE_LEN, 0);
             let read = disk.read(self.file, self.base + before as u64, &mut self.buffer[before..]);
             self.buffer.truncate(before + read.as_ref().map_or(0, |&read| read));
@@ -172,7 +172,7 @@ impl TxnLog {
         Ok(true)
     }
 
-    /// Forgets what was taken, if that is much.
+    /// Drops consumed bytes from the buffer once there are enough of them.
     fn forget(&mut self) {
         if self.at >= PIECE_LEN {
             self.buffer.drain(..self.at);
@@ -181,7 +181,7 @@ impl TxnLog {
         }
     }
 
-    /// What stands at a place of the buffer, which is [`Self::at`] or lies behind it.
+    /// Examines the buffer at `place`, which must not be before [`Self::at`].
     fn look(&mut self, disk: &mut dyn Disk, mut place: usize) -> Result<Found, DiskError> {
         place -= self.at;
         self.forget();
@@ -197,14 +197,14 @@ impl TxnLog {
             return Ok(Found::Zeros);
         }
         let Some(len) = usize::try_from(len).ok().filter(|len| (TxnHeader::LEN..=RECORD_LEN_MAX).contains(len)) else {
-            return Ok(Found::Bad("a record of impossible length"));
+            return Ok(Found::Bad("invalid record length"));
         };
         if !self.fill(disk, place, HEAD_LEN + len + 1)? {
             return Ok(Found::Bad("the file ends within a record"));
         }
         let payload = &self.buffer[place + HEAD_LEN..place + HEAD_LEN + len];
         if self.buffer[place + HEAD_LEN + len] != END {
-            return Ok(Found::Bad("a record without its end"));
+            return Ok(Found::Bad("missing end-of-record marker"));
         }
         if sum != u64::from(simd_adler32::adler32(&payload)) {
             return Ok(Found::Bad("a record does not match its checksum"));
@@ -233,14 +233,14 @@ impl TxnLog {
         }
     }
 
-    /// Goes on to the next sound record, if there is one; where it is.
+    /// Advances to the next valid record and returns its offset.
     fn find_sound(&mut self, disk: &mut dyn Disk) -> Result<Option<u64>, DiskError> {
         loop {
             self.at += 1;
             if !self.fill(disk, self.at, HEAD_LEN)? {
                 return Ok(None);
             }
-            // A checksum has 32 bits of the 64. This passes over most places, zeros among them, without a closer look.
+            // A checksum uses only 32 of its 64 bits. This cheap test rules out most offsets, including zeros.
             let head = &self.buffer[self.at..self.at + HEAD_LEN];
             let is_like_one = head[..4] == [0; 4] && head[4..8] != [0; 4] && head[8..] != [0; 4];
             if is_like_one && matches!(self.look(disk, self.at)?, Found::Record(_)) && self.is_transaction() {

@@ -1,4 +1,4 @@
-//! One version of the tree as the body of Apache's snapshot, in slices.
+//! Incremental writer for the body of Apache's snapshot.
 
 use std::sync::Arc;
 
@@ -7,8 +7,7 @@ use crate::ids::SessionId;
 use crate::tree::{AclEntry, AclId, Descent, Version, Znode};
 use crate::wire::jute::Put;
 
-/// Gives out a version and the sessions that belong to it as Apache's learners read them. It holds the version, and nothing
-/// else of size: a slice is put together when it is asked for.
+/// Serializes a version of the tree and its sessions in Apache's format. Each slice is encoded on demand.
 pub struct SnapWriter {
     sessions: std::vec::IntoIter<(SessionId, i32)>,
     lists: std::vec::IntoIter<(AclId, Arc<AclEntry>)>,
@@ -16,7 +15,7 @@ pub struct SnapWriter {
     stage: Stage,
     /// Whether "BenWasHere" ends it.
     is_signed: bool,
-    /// Data that a znode has in the stream, and not in the version.
+    /// A path, and the data to write instead of that znode's data.
     replaced: Option<(&'static str, Vec<u8>)>,
 }
 
@@ -32,13 +31,12 @@ enum Stage {
 }
 
 impl SnapWriter {
-    /// As it follows a SNAP packet with the version's zxid; the sessions with their timeouts in ms as they were right behind
-    /// that zxid.
+    /// Writes the body that follows a SNAP packet. `sessions` are those at the version's zxid, with timeouts in ms.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         Self { is_signed: true, ..Self::unsigned(version, sessions) }
     }
 
-    /// As it stands in a file, without the signature.
+    /// Writes the body of a file, which has no signature.
     pub fn unsigned(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         let lists = version.saved_acls();
         Self {
@@ -51,13 +49,13 @@ impl SnapWriter {
         }
     }
 
-    /// With these data in the place of a znode's own.
+    /// Writes `data` instead of the data of the znode at `path`.
     pub fn replacing(self, path: &'static str, data: Vec<u8>) -> Self {
         Self { replaced: Some((path, data)), ..self }
     }
 
-    /// Appends the next bytes to `out` until it holds `budget`, or there are no more; a record is never split, so it may hold
-    /// more by one. True as long as there are more.
+    /// Appends to `out` until it holds `budget` bytes, and returns whether more remains. Records are not split, so the
+    /// last one may exceed the budget.
     pub fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> bool {
         while self.stage != Stage::Done && out.len() < budget {
             self.stage = match self.stage {
@@ -108,7 +106,7 @@ impl SnapWriter {
     }
 }
 
-/// Apache numbers its lists from 1.
+/// Apache numbers its ACLs from 1.
 fn number_of(id: AclId) -> i64 {
     if id == AclId::OPEN { OPEN_LIST } else { i64::from(id.0) + 1 }
 }

@@ -39,7 +39,7 @@ impl Target for Memory {
     }
 }
 
-/// A folder of ours with a snapshot behind the fifth of eight changes.
+/// A folder of ours with a snapshot after the fifth of eight changes.
 fn ours() -> SimDisk {
     let disk = SimDisk::new(1);
     let mut options = StorageOptions::new(0x5eed);
@@ -78,7 +78,7 @@ fn digest(found: &Found) -> (Zxid, u64) {
 }
 
 #[test]
-fn what_is_exported_is_read_back() {
+fn an_export_is_read_back() {
     let mut disk = ours();
     let before = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("sound");
     let (exported, files) = exported(&mut disk);
@@ -108,7 +108,7 @@ fn a_log_that_was_cut_off_anywhere_gives_the_records_before() {
 }
 
 #[test]
-fn damage_before_sound_records_is_refused_told_or_cut() {
+fn damage_before_valid_records_is_refused_reported_or_cut() {
     let (_, files) = exported(&mut ours());
     let first_len =
         HEADER + 12 + i32::from_be_bytes(*files["log.6"][HEADER + 8..].first_chunk().expect("a length")) as usize + 1;
@@ -146,7 +146,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // Earlier releases end behind the first checksum. With 21 bytes more it could be one that writes only the last zxid there.
+        // Earlier releases end after the first checksum. With 21 bytes more it could be one that writes only the last zxid there.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }
@@ -157,7 +157,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
 }
 
 #[test]
-fn what_is_missing_between_two_files_is_told() {
+fn a_gap_in_the_log_is_reported() {
     let (_, files) = exported(&mut ours());
     let mut gap = files.clone();
     let log = gap.get_mut("log.6").expect("it is there");
