@@ -1,0 +1,173 @@
+//! Lost, stale and damaged folders: the server must never use older data silently.
+
+use std::fs;
+use std::io::Read;
+use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, chown, symlink};
+
+use zoo_server::ids::Zxid;
+use zoo_server::storage::apache::{Limits, read_snapshot};
+use zoo_server::tree;
+
+use crate::site::{Apache, Site};
+
+/// Eight transactions. `change` receives the log and the position of the record with zxid 6.
+fn damaged(change: impl FnOnce(&mut Vec<u8>, Range<usize>)) -> Apache {
+    let [start, end] = [5, 6].map(|last| Apache::through(last).files["log.3"].len());
+    let mut apache = Apache::through(8);
+    change(apache.files.get_mut("log.3").expect("a log"), start..end);
+    apache
+}
+
+fn flipped_bit() -> Apache {
+    damaged(|log, record| log[record.start + 100] ^= 1)
+}
+
+#[test]
+fn a_lost_folder_is_only_replaced_with_consent() {
+    let (site, apache) = (Site::standalone("data"), Apache::through(6));
+    fs::remove_dir_all(site.put(&apache).ok("run").path("data/zoo-1")).expect("removed");
+    site.refuses("run", "is outdated").refuses("import", "is outdated");
+    assert_eq!(site.ok("import --use version-2").start(), apache.state);
+    // After an export, version-2 is up to date.
+    fs::remove_dir_all(site.ok("export").path("data/zoo-1")).expect("removed");
+    assert_eq!(site.start(), apache.state);
+}
+
+#[test]
+fn a_member_with_a_lost_folder_neither_votes_nor_exports() {
+    let (site, apache) = (Site::member("data"), Apache::through(6).with_epochs(2, 2));
+    fs::remove_dir_all(site.put(&apache).ok("run").path("data/zoo-1")).expect("removed");
+    assert_eq!(site.start(), apache.state.with_epochs(2, 2, true));
+    site.refuses("export", "may lack acknowledged writes");
+}
+
+#[test]
+fn an_unmounted_log_stops_all_commands() {
+    let site = Site::standalone("log");
+    fs::remove_dir_all(site.put(&Apache::through(6)).ok("run").path("log")).expect("removed");
+    for command in ["run", "import", "export"] {
+        site.refuses(command, "mounted");
+    }
+}
+
+#[test]
+fn the_operator_chooses_between_diverged_folders() {
+    // Apache has run later, but from an old backup.
+    let (ours, theirs) = (Apache::through(8), Apache::written_at(5, 1_800_000_000_000));
+    for (choice, expected) in [("zoo-1", ours.state), ("version-2", theirs.state)] {
+        let site = Site::standalone("data");
+        site.put(&ours).ok("run").put(&theirs);
+        site.refuses("run", "0x5 (2027-01-15").refuses("import", "diverged").refuses("export", "cannot export");
+        assert_eq!(site.ok(&format!("import --use {choice}")).start(), expected);
+        assert_eq!(site.path("data/zoo-1.until-8").exists(), choice == "version-2");
+        assert!(!site.path("data/zoo-1.until-8/set-aside").exists());
+    }
+}
+
+#[test]
+fn a_member_that_returns_to_older_data_does_not_vote() {
+    let [older, newer] = [5, 8].map(|last| Apache::through(last).with_epochs(2, 2));
+    let site = Site::member("data");
+    assert_eq!(site.put(&newer).ok("run").put(&older).start(), newer.state);
+    assert_eq!(site.ok("import --use version-2").start(), older.state.with_epochs(2, 2, true));
+}
+
+#[test]
+fn a_truncation_by_a_newer_leader_is_taken_over() {
+    let (site, truncated) = (Site::member("data"), Apache::through(5).with_epochs(3, 3));
+    assert_eq!(site.put(&Apache::through(8).with_epochs(2, 2)).ok("run").put(&truncated).start(), truncated.state);
+}
+
+#[test]
+fn a_member_without_data_keeps_its_accepted_epoch() {
+    let (site, apache) = (Site::member("data"), Apache::through(5).with_epochs(3, 3));
+    fs::create_dir(site.path("data/zoo-1")).expect("created");
+    fs::write(site.path("data/zoo-1/acceptedEpoch"), "7").expect("written");
+    assert_eq!(site.ok("run").put(&apache).start(), apache.state.with_epochs(7, 3, false));
+}
+
+#[test]
+fn a_member_stops_before_a_missing_or_corrupted_record() {
+    for apache in [damaged(|log, record| _ = log.drain(record)), flipped_bit()] {
+        let state = Site::member("data").put(&apache.with_epochs(2, 2)).start();
+        assert_eq!(state, Apache::through(5).state.with_epochs(2, 2, true));
+    }
+}
+
+#[test]
+fn a_cut_must_be_before_the_corruption() {
+    let site = Site::standalone("data");
+    site.put(&flipped_bit()).refuses("import --check", "log.3").ok("import --check --cut-at 0x5");
+    assert!(!site.path("data/zoo-1").exists(), "a check writes nothing");
+    site.refuses("run", "--cut-at").refuses("import --cut-at 0x7", "log.3");
+    assert_eq!(site.ok("import --cut-at 0x5").start(), Apache::through(5).state);
+}
+
+#[test]
+fn a_damaged_log_header_does_not_hide_records() {
+    let zeroed = damaged(|log, record| _ = log.splice(..record.end, vec![0; 300 << 10]));
+    Site::standalone("data").put(&zeroed).refuses("run", "log.3");
+    let later = damaged(|log, _| log[0] ^= 1);
+    assert_eq!(Site::standalone("data").put(&Apache::through(4)).ok("run").put(&later).start(), later.state);
+}
+
+#[test]
+fn symbolic_links_are_followed_and_dangling_ones_refused() {
+    let apache = Apache::through(6);
+    for link in ["log/version-2", "log/version-2/log.3"] {
+        let site = Site::standalone("log");
+        fs::rename(site.put(&apache).path(link), site.path("unmounted")).expect("renamed");
+        symlink(site.path("mounted"), site.path(link)).expect("linked");
+        site.refuses("run", "log/version-2");
+        fs::rename(site.path("unmounted"), site.path("mounted")).expect("renamed");
+        assert_eq!(site.start(), apache.state);
+    }
+    let site = Site::standalone("log");
+    symlink("data", site.path("log")).expect("linked");
+    assert_eq!(site.put(&apache).ok("run").ok("export").start(), apache.state);
+}
+
+#[test]
+fn a_log_in_the_wrong_folder_is_refused() {
+    let site = Site::standalone("log");
+    site.put(&Apache::through(6));
+    fs::rename(site.path("log/version-2/log.3"), site.path("data/version-2/log.3")).expect("renamed");
+    site.refuses("run", "belong in dataLogDir");
+}
+
+#[test]
+fn root_leaves_files_to_the_servers_user() {
+    const USER: u32 = 12345;
+    let site = Site::standalone("data");
+    if chown(site.path("data"), Some(USER), None).is_err() {
+        return println!("skipped: needs root");
+    }
+    let owner = |path| fs::metadata(site.path(path)).expect("it exists").uid();
+    site.put(&flipped_bit()).refuses("import", "log.3");
+    assert_eq!(owner("data/zoo-1"), USER);
+    chown(site.path("data"), Some(0), None).expect("changed");
+    site.ok("import --cut-at 0x5").ok("export");
+    assert_eq!(["data/zoo-1/origin", "data/version-2", "data/version-2/snapshot.5"].map(owner), [USER; 3]);
+}
+
+#[test]
+fn a_snapshot_is_read_from_a_stream_within_limits() {
+    let apache = Apache::through(2);
+    let file = &apache.files["snapshot.2"];
+    let read = |split, limits| {
+        let (first, second) = file.split_at(split);
+        read_snapshot(
+            &mut first.chain(second),
+            "stream",
+            (Zxid(2), Zxid::ZERO),
+            tree::Options::default(),
+            limits,
+            &mut |_| {},
+        )
+    };
+    for split in (0..file.len()).step_by(7) {
+        assert_eq!(read(split, Limits::default()).expect("valid").tree.view().digest(), apache.state.digest);
+    }
+    assert!(read(0, Limits { body_bytes_max: 1000, ..Limits::default() }).is_err());
+}

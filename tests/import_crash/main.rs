@@ -1,0 +1,104 @@
+//! Cuts the power after every disk operation of an import or export. The next start must have the whole state.
+
+mod decisions;
+mod site;
+mod trace;
+
+use std::io::{self, Write};
+
+use site::{Apache, Site, State, small_segments};
+use zoo_server::ids::Zxid;
+use zoo_server::storage::apache::folder;
+use zoo_server::storage::apache::import::{Import, epochs_of, install};
+use zoo_server::storage::apache::origin::{self, Standing};
+use zoo_server::storage::sim_disk::SimDisk;
+use zoo_server::storage::{StorageError, recovery};
+
+fn figure(name: &str, cuts: usize) {
+    assert!(cuts > 10, "{name}: only {cuts} power cuts");
+    // Unlike `println!`, this is not captured by the test harness.
+    let line =
+        format!("\nFIGURE import_crash, {name}: {cuts} power cuts, 0 folders that do not start with the whole state\n");
+    io::stdout().write_all(line.as_bytes()).expect("written");
+}
+
+fn after_each_cut(name: &str, site: &Site, words: &str, check: impl Fn()) {
+    let images = trace::power_cuts(site.command(words));
+    for image in &images {
+        println!("{:?}", image.keys());
+        site.restore(image);
+        check();
+    }
+    figure(name, images.len());
+}
+
+fn interrupt_start(name: &str, site: &Site, expected: State) {
+    let before = site.folders("version-2");
+    after_each_cut(name, site, "run", || {
+        assert_eq!(site.start(), expected);
+        assert!(site.folders("version-2") == before, "version-2 has changed");
+    });
+}
+
+#[test]
+fn first_start() {
+    let apache = Apache::through(6);
+    interrupt_start("first start", Site::standalone("log").put(&apache), apache.state);
+}
+
+/// Between the old and the new `zoo-1` there is none, which must not be mistaken for a lost folder.
+#[test]
+fn second_takeover() {
+    let (site, later) = (Site::standalone("data"), Apache::through(8));
+    site.put(&Apache::through(6)).ok("run").put(&later);
+    interrupt_start("second takeover", &site, later.state);
+}
+
+#[test]
+fn second_takeover_keeps_a_members_vote_and_accepted_epoch() {
+    let (site, later) = (Site::member("log"), Apache::through(8).with_epochs(3, 3));
+    site.put(&Apache::through(6).with_epochs(9, 2)).ok("run").put(&later);
+    interrupt_start("second takeover of a member", &site, later.state.with_epochs(9, 3, false));
+}
+
+#[test]
+fn export_keeps_both_the_old_and_the_new_data() {
+    let (site, apache) = (Site::standalone("log"), Apache::through(6));
+    let old = site.put(&apache).ok("run").folders("version-2");
+    after_each_cut("export", &site, "export", || {
+        assert_eq!(site.start(), apache.state);
+        let kept = site.ok("export").folders("version-2.until-");
+        assert!(old.iter().all(|files| kept.contains(files)), "the old version-2 is lost");
+    });
+}
+
+/// The simulated disk loses, reorders and tears writes that were not synced.
+#[test]
+fn torn_writes_leave_all_data_or_none() {
+    const IMAGES_PER_OPERATION: u64 = 4;
+    let Apache { files, state } = Apache::through(6).with_epochs(4, 3);
+    let source = SimDisk::with_files(files);
+    let apache = Standing::of(&mut source.clone(), &mut source.clone()).expect("valid").expect("data");
+    let import = |disk: &mut SimDisk, log_ids| -> Result<(), StorageError> {
+        let found = folder::read(&mut source.clone(), &mut source.clone(), &folder::Options::default(), &mut |_| {})?;
+        let import = Import { found: found.expect("data"), epochs: Some(epochs_of(&apache, state.zxid)?), apache };
+        let empty = recovery::recover(disk, &recovery::Options::default(), &mut |_| {})?;
+        install(disk, import, &empty.tail, small_segments().core, log_ids, &mut || {})
+    };
+    for seed in 0.. {
+        let mut disk = SimDisk::new(seed);
+        disk.cut_power_after(seed / IMAGES_PER_OPERATION);
+        let is_done = import(&mut disk, [1, 2]).is_ok();
+        assert!(is_done || disk.is_cut(), "seed {seed}");
+        let mut disk = disk.crash_image(seed);
+        let origin = origin::read(&mut disk).expect("readable");
+        if origin.is_none() && State::of(&mut disk).zxid == Zxid::ZERO {
+            import(&mut disk, [3, 4]).expect("the next start repeats the import");
+        }
+        assert_eq!(State::of(&mut disk), state, "seed {seed}");
+        if is_done {
+            assert_eq!(origin.map(|origin| origin.apache), Some(apache));
+            return figure("simulated disk", seed as usize);
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Data folders for the tests, and the real binary running on them.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use tempfile::TempDir;
+use zoo_server::ids::Zxid;
+use zoo_server::rt::ring::{self, Ring};
+use zoo_server::storage::apache::export::{Target, export};
+use zoo_server::storage::disk::Disk;
+use zoo_server::storage::sim_disk::SimDisk;
+use zoo_server::storage::{Storage, StorageOptions, recovery};
+use zoo_server::time::WallTime;
+
+use crate::trace::Image;
+
+pub(crate) type Files = BTreeMap<String, Vec<u8>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct State {
+    pub(crate) zxid: Zxid,
+    pub(crate) digest: u64,
+    /// The accepted epoch, the current epoch, and whether the history is in doubt.
+    pub(crate) epochs: (u32, u32, bool),
+}
+
+impl State {
+    pub(crate) fn of(disk: &mut dyn Disk) -> Self {
+        let how = recovery::Options { is_member: true, threads: 0, ..recovery::Options::default() };
+        let found = recovery::recover(disk, &how, &mut |_| {}).expect("a valid folder");
+        let (view, epochs) = (found.tree.view(), found.epochs);
+        Self {
+            zxid: view.zxid(),
+            digest: view.digest(),
+            epochs: (epochs.accepted.0, epochs.current.0, epochs.in_doubt),
+        }
+    }
+
+    pub(crate) fn with_epochs(self, accepted: u32, current: u32, in_doubt: bool) -> Self {
+        Self { epochs: (accepted, current, in_doubt), ..self }
+    }
+}
+
+/// The content of a `version-2` folder. `tests/import` covers folders that Apache itself has written.
+pub(crate) struct Apache {
+    pub(crate) files: Files,
+    pub(crate) state: State,
+}
+
+struct Output(TempDir);
+
+impl Target for Output {
+    fn snapshot(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
+        Ok(Box::new(File::create(self.0.path().join(name))?))
+    }
+
+    fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
+        self.snapshot(name)
+    }
+}
+
+impl Apache {
+    /// `snapshot.2`, and `log.3` with the transactions up to `last`. Shorter histories are prefixes of longer ones.
+    pub(crate) fn through(last: u32) -> Self {
+        Self::written_at(last, 1_795_358_808_123)
+    }
+
+    pub(crate) fn written_at(last: u32, time_ms: i64) -> Self {
+        let mut disk = SimDisk::new(1);
+        let clock = Box::new(move || WallTime(time_ms));
+        let mut storage = Storage::over(Box::new(disk.clone()), small_segments(), clock).expect("opened");
+        for zxid in 1..=last {
+            storage.create(&format!("/{zxid}"), &[7; 900], 0).expect("created");
+            if zxid == 2 {
+                storage.snapshot().expect("written");
+            }
+        }
+        storage.close().expect("closed");
+        let mut output = Output(temporary_folder());
+        export(&mut disk, &recovery::Options::default(), &mut output, &mut |_| {}).expect("exported");
+        Self { files: files_in(output.0.path()), state: State::of(&mut disk) }
+    }
+
+    pub(crate) fn with_epochs(mut self, accepted: u32, current: u32) -> Self {
+        for (name, epoch) in [("acceptedEpoch", accepted), ("currentEpoch", current)] {
+            self.files.insert(name.to_owned(), epoch.to_string().into_bytes());
+        }
+        Self { state: self.state.with_epochs(accepted, current, false), ..self }
+    }
+}
+
+pub(crate) fn small_segments() -> StorageOptions {
+    let mut options = StorageOptions::new(0x5eed);
+    options.core.segment_len = 1 << 20;
+    options.core.record_len_max = 64 << 10;
+    options
+}
+
+/// Prefers memory, because the tests start hundreds of servers and model durability themselves.
+fn temporary_folder() -> TempDir {
+    let size = Command::new("df").args(["--output=avail", "/dev/shm"]).output().expect("df runs").stdout;
+    let free_kib: Option<u64> = String::from_utf8_lossy(&size).lines().last().and_then(|line| line.trim().parse().ok());
+    if free_kib > Some(2 << 20) { tempfile::tempdir_in("/dev/shm") } else { tempfile::tempdir() }.expect("a folder")
+}
+
+pub(crate) fn files_in(folder: &Path) -> Files {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .map(|entry| (entry.file_name().into_string().expect("text"), fs::read(entry.path()).expect("read")))
+        .collect()
+}
+
+/// One server's `zoo.cfg`, `dataDir` (`data`) and `dataLogDir`.
+pub(crate) struct Site {
+    root: TempDir,
+    log_dir: &'static str,
+}
+
+impl Site {
+    pub(crate) fn standalone(log_dir: &'static str) -> Self {
+        Self::new(log_dir, "")
+    }
+
+    /// A member whose peers never start.
+    pub(crate) fn member(log_dir: &'static str) -> Self {
+        static PORT: AtomicU32 = AtomicU32::new(9000);
+        // A loopback address per process keeps concurrent test runs apart.
+        let [_, high, middle, low] = std::process::id().to_be_bytes();
+        let servers = [1, 2, 3].map(|id| {
+            let port = PORT.fetch_add(2, Ordering::Relaxed);
+            format!("server.{id}=127.{}.{middle}.{low}:{port}:{}\n", high + 128, port + 1)
+        });
+        let site = Self::new(log_dir, &format!("initLimit=10\nsyncLimit=5\n{}", servers.concat()));
+        fs::write(site.path("data/myid"), "1").expect("written");
+        site
+    }
+
+    fn new(log_dir: &'static str, more: &str) -> Self {
+        let site = Self { root: temporary_folder(), log_dir };
+        let fixed =
+            "tickTime=2000\nclientPort=0\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\npreAllocSize=64";
+        let config =
+            format!("{fixed}\nzoo.shards=1\nzoo.sessionPasswords=apache\ndataDir=data\ndataLogDir={log_dir}\n{more}");
+        fs::write(site.path("zoo.cfg"), config).expect("written");
+        fs::create_dir(site.path("data")).expect("created");
+        site
+    }
+
+    pub(crate) fn path(&self, below: &str) -> PathBuf {
+        self.root.path().join(below)
+    }
+
+    /// Replaces `version-2`, as if Apache had run.
+    pub(crate) fn put(&self, apache: &Apache) -> &Self {
+        let folders = ["data", self.log_dir].map(|parent| self.path(parent).join("version-2"));
+        for folder in &folders {
+            let _ = fs::remove_dir_all(folder);
+            fs::create_dir_all(folder).expect("created");
+        }
+        for (name, bytes) in &apache.files {
+            fs::write(folders[usize::from(name.starts_with("log."))].join(name), bytes).expect("written");
+        }
+        self
+    }
+
+    /// The content of each folder in `dataDir` and `dataLogDir` whose name starts with `prefix`.
+    pub(crate) fn folders(&self, prefix: &str) -> Vec<Files> {
+        let entries =
+            ["data", self.log_dir].into_iter().flat_map(|parent| fs::read_dir(self.path(parent)).expect("listed"));
+        let chosen = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+        chosen.map(|entry| files_in(&entry.path())).collect()
+    }
+
+    pub(crate) fn restore(&self, image: &Image) {
+        fs::remove_dir_all(self.root.path()).expect("removed");
+        for (path, content) in image {
+            match content {
+                None => fs::create_dir(path).expect("created"),
+                Some((len, bytes)) => {
+                    let file = File::create(path).expect("created");
+                    file.set_len(*len).and_then(|()| file.write_all_at(bytes, 0)).expect("written");
+                }
+            }
+        }
+    }
+
+    pub(crate) fn command(&self, words: &str) -> Command {
+        let binary = std::env::var_os("ZOO_SERVER").unwrap_or_else(|| env!("CARGO_BIN_EXE_zoo-server").into());
+        let mut command = Command::new(binary);
+        command.args(words.split(' ')).arg("zoo.cfg").current_dir(self.root.path());
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    }
+
+    /// Runs a command to its end, or `run` until the server has started. Returns the exit code and message of a failure.
+    fn outcome(&self, words: &str) -> Result<(), (Option<i32>, String)> {
+        let mut child = self.command(words).spawn().expect("started");
+        let has_banner =
+            words == "run" && BufReader::new(child.stdout.as_mut().expect("piped")).lines().next().is_some();
+        if has_banner {
+            child.kill().expect("killed");
+        }
+        let output = child.wait_with_output().expect("ended");
+        if has_banner || output.status.success() {
+            return Ok(());
+        }
+        Err((output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned()))
+    }
+
+    #[track_caller]
+    pub(crate) fn ok(&self, words: &str) -> &Self {
+        assert_eq!(self.outcome(words), Ok(()), "{words}");
+        self
+    }
+
+    #[track_caller]
+    pub(crate) fn refuses(&self, words: &str, reason: &str) -> &Self {
+        let (code, message) = self.outcome(words).expect_err(words);
+        assert!(code == Some(3) && message.contains(reason), "{words}: {code:?}: {message}");
+        self
+    }
+
+    /// Starts the server, kills it, and returns the state in `zoo-1`.
+    #[track_caller]
+    pub(crate) fn start(&self) -> State {
+        self.ok("run");
+        let options = ring::Options { snapshot_folder: Some(self.path("data/zoo-1")), ..ring::Options::default() };
+        let folder = self.path(self.log_dir).join("zoo-1");
+        let state = State::of(&mut Ring::open(&folder, &options).expect("opened"));
+        // A child that another test has just forked may still share the locks.
+        for folder in [folder, self.path("data/zoo-1")] {
+            let _ = fs::remove_file(folder.join(ring::LOCK_FILE));
+        }
+        state
+    }
+}

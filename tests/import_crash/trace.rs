@@ -1,0 +1,142 @@
+//! Stops the real binary at every system call of its main thread, and records the folders that a power cut could leave.
+//!
+//! Each folder or file that has changed since its last `fsync` is either current or reverted, in all combinations. The
+//! storage layer's files in `zoo-1` are always current, because it syncs through io_uring, which ptrace cannot see. The
+//! test on the simulated disk covers their lost and torn writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Length and first bytes of each file, and `None` for each folder.
+pub(crate) type Image = BTreeMap<PathBuf, Option<(u64, Vec<u8>)>>;
+
+/// The test data is shorter than this. The rest of a segment is zeros.
+const CONTENT_MAX: u64 = 32 << 10;
+
+#[derive(Clone, PartialEq)]
+enum Node {
+    Folder(BTreeMap<OsString, u64>),
+    File(u64, Vec<u8>),
+}
+
+/// The maps are keyed by inode number.
+#[derive(Default)]
+struct Model {
+    current: BTreeMap<u64, Node>,
+    synced: BTreeMap<u64, Node>,
+    /// Prevents the reuse of inode numbers.
+    open: BTreeMap<u64, File>,
+}
+
+impl Model {
+    fn scan(&mut self, path: &Path, is_storage: bool) -> io::Result<u64> {
+        let file = File::open(path)?;
+        let metadata = file.metadata()?;
+        let (node, empty) = if metadata.is_dir() {
+            let mut names = BTreeMap::new();
+            for entry in fs::read_dir(path)? {
+                let name = entry?.file_name();
+                // Lock and probe files hold no data.
+                if name.as_encoded_bytes().starts_with(b".") {
+                    continue;
+                }
+                match self.scan(&path.join(&name), name == "zoo-1" || is_storage && name != "set-aside") {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    inode => _ = names.insert(name, inode?),
+                }
+            }
+            (Node::Folder(names), Node::Folder(BTreeMap::new()))
+        } else {
+            let mut bytes = Vec::with_capacity(CONTENT_MAX as usize);
+            (&file).take(CONTENT_MAX).read_to_end(&mut bytes)?;
+            (Node::File(metadata.len(), bytes), Node::File(0, Vec::new()))
+        };
+        let inode = metadata.ino();
+        let synced = self.synced.entry(inode).or_insert(empty);
+        if is_storage {
+            synced.clone_from(&node);
+        }
+        self.current.insert(inode, node);
+        self.open.insert(inode, file);
+        Ok(inode)
+    }
+
+    fn images(&self, root: &Path, inode: u64) -> impl Iterator<Item = Image> {
+        let dirty: Vec<_> = self.current.keys().filter(|inode| self.current[inode] != self.synced[inode]).collect();
+        (0..1u32 << dirty.len()).map(move |reverted| {
+            let (mut image, mut pending) = (Image::new(), vec![(root.to_owned(), inode)]);
+            while let Some((path, inode)) = pending.pop() {
+                let bit = dirty.iter().position(|other| **other == inode);
+                let nodes =
+                    if bit.is_some_and(|bit| reverted & (1 << bit) != 0) { &self.synced } else { &self.current };
+                match &nodes[&inode] {
+                    Node::File(len, bytes) => image.insert(path, Some((*len, bytes.clone()))),
+                    Node::Folder(names) => {
+                        pending.extend(names.iter().map(|(name, inode)| (path.join(name), *inode)));
+                        image.insert(path, None)
+                    }
+                };
+            }
+            image
+        })
+    }
+}
+
+/// The number and first argument of the system call at which a process is stopped.
+fn system_call(pid: i32) -> (libc::c_long, u64) {
+    let text = fs::read_to_string(format!("/proc/{pid}/syscall")).expect("a stopped process");
+    let words: Vec<_> = text.split_whitespace().collect();
+    (words[0].parse().expect("a number"), u64::from_str_radix(&words[1][2..], 16).expect("a number"))
+}
+
+/// Runs the command until it exits or binds a port. Returns all distinct images of its working directory.
+pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
+    const READ_ONLY: [libc::c_long; 6] =
+        [libc::SYS_read, libc::SYS_pread64, libc::SYS_statx, libc::SYS_getdents64, libc::SYS_close, libc::SYS_fcntl];
+    let root = command.get_current_dir().expect("a working directory").to_owned();
+    let mut model = Model::default();
+    let inode = model.scan(&root, false).expect("scanned");
+    model.synced.clone_from(&model.current);
+    // SAFETY: the closure makes one system call without pointers, which is allowed between fork and exec.
+    unsafe {
+        command.pre_exec(|| match libc::ptrace(libc::PTRACE_TRACEME, 0, 0usize, 0usize) {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        });
+    }
+    let mut child = command.spawn().expect("ptrace is permitted");
+    let pid = child.id().cast_signed();
+    let mut images = BTreeSet::new();
+    loop {
+        let mut status = 0;
+        // SAFETY: `status` is valid for the call.
+        assert_eq!(unsafe { libc::waitpid(pid, &raw mut status, 0) }, pid);
+        assert!(libc::WIFSTOPPED(status) && libc::WSTOPSIG(status) == libc::SIGTRAP, "status {status:#x}");
+        let (call, argument) = system_call(pid);
+        if !READ_ONLY.contains(&call) {
+            model.scan(&root, false).expect("scanned");
+            images.extend(model.images(&root, inode));
+        }
+        match call {
+            libc::SYS_fsync | libc::SYS_fdatasync => {
+                let inode = fs::metadata(format!("/proc/{pid}/fd/{argument}")).expect("an open file").ino();
+                model.synced.extend(model.current.get(&inode).map(|node| (inode, node.clone())));
+            }
+            libc::SYS_bind | libc::SYS_exit_group => {
+                child.kill().expect("killed");
+                let output = child.wait_with_output().expect("ended");
+                assert!(call == libc::SYS_bind || argument == 0, "{output:?}");
+                return images;
+            }
+            _ => {}
+        }
+        // SAFETY: this request takes no pointers, and the process is our stopped child.
+        assert_eq!(unsafe { libc::ptrace(libc::PTRACE_SYSCALL, pid, 0usize, 0usize) }, 0);
+    }
+}
