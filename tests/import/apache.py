@@ -22,7 +22,7 @@ JARS = "/usr/share/java"
 SHARED_JARS = ["slf4j-api", "slf4j-simple", "snappy-java", "metrics-core", "commons-cli", "commons-io", "netty-buffer",
                "netty-common", "netty-handler", "netty-transport", "netty-codec", "netty-resolver", "netty-transport-native-epoll",
                "jackson-annotations", "jackson-core", "jackson-databind"]
-JVM_FLAGS = ["-Xmx256m", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Duser.timezone=UTC",
+JVM_FLAGS = ["-Xmx2g", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Duser.timezone=UTC",
              "-Dzookeeper.jmx.log4j.disable=true"]
 # Sessions must outlive the time between a kill and the moment when both servers have been read.
 CONFIG = {"maxSessionTimeout": 3_600_000, "extendedTypesEnabled": "true", "skipACL": "yes", "preAllocSize": 1024,

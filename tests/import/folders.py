@@ -45,6 +45,7 @@ class Case:
     quick: bool = True
     long: bool = False
     separate_log: bool = False
+    other_file_system: bool = False     # for dataLogDir of the server under test
 
     @property
     def about(self):
@@ -108,7 +109,11 @@ def million(release, folder, config, rng):
     with_server(release, folder, config, work)
 
 
-BASES = {"quiet": quiet, "busy": busy, "million": million}
+def unused(release, folder, config, rng):
+    with_server(release, folder, config, lambda host: None)
+
+
+BASES = {"unused": unused, "quiet": quiet, "busy": busy, "million": million}
 
 
 def with_server(release, folder, config, work):
@@ -316,6 +321,16 @@ def data_log_dir(folder, rng):
     """Logs in a dataLogDir elsewhere"""
 
 
+@case(separate_log=True, other_file_system=True, quick=False)
+def log_on_another_file_system(folder, rng):
+    """dataLogDir on another file system than dataDir"""
+
+
+@case(base="unused", quick=False)
+def never_written(folder, rng):
+    """An empty snapshot and no transaction"""
+
+
 @case(config={"snapshot.compression.method": "gz"}, since=(3, 6))
 def gzip(folder, rng):
     """Snapshots compressed with gzip"""
@@ -429,6 +444,13 @@ def not_readable(folder, rng):
     os.chmod(folder, 0o777)
     give(os.path.join(folder, "data"), NOBODY, 0o755, 0o644)
     give(os.path.join(folder, "data", "version-2"), SOMEBODY, 0o700, 0o600)
+
+
+@case(base="quiet", user=NOBODY, quick=False)
+def only_names_readable(folder, rng):
+    """The server may list version-2, but not open its files"""
+    not_readable(folder, rng)
+    os.chmod(os.path.join(folder, "data", "version-2"), 0o744)
 
 
 @case(base="quiet", user=NOBODY, quick=False)
