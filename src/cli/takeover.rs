@@ -1,18 +1,19 @@
-//! Apache's data: taken over at the first start or by `zoo-server import`, and given back by `zoo-server export`.
+//! Import of Apache ZooKeeper's data (at the first start or by `zoo-server import`), and `zoo-server export`.
 //!
-//! Apache's files stand in `version-2`, ours in `zoo-1` beside it. A folder that does not count any more is renamed, never removed.
+//! Apache's files are in `version-2`, ours in `zoo-1` next to it. An outdated folder is renamed, never deleted.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::run::{self, Failure};
 use super::{EXIT_DATA, EXIT_FAILED, advice};
+use crate::admin::iso_time;
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER, Source};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::rt::exchange::exchange;
 use crate::server::node::StartError;
 use crate::server::options::Options;
@@ -23,20 +24,21 @@ use crate::storage::apache::folder::{Damage, Found};
 use crate::storage::apache::import::epochs_of;
 use crate::storage::apache::origin::{Decision, Standing};
 use crate::storage::epochs::Epochs;
+use crate::time::WallTime;
 
 /// Marker file in `dataDir`: this server has written to its own folder since `version-2` was made or taken over.
 const USED: &str = "zoo-1.used";
 
 /// Marker file, written before our folders in `dataDir` and `dataLogDir` are renamed. After a crash, the next start renames the rest.
-const GOES: &str = "set-aside";
+const SET_ASIDE: &str = "set-aside";
 
-/// Takes Apache's data over if they are newer than ours.
+/// File in `dataDir` with a member's accepted epoch and whether its history is in doubt, as in `7 false`. It preserves
+/// both from the renaming of the old `zoo-1` until the new one is complete.
+const PROMISED: &str = "zoo-1.promised";
+
+/// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
 pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Failure> {
     let apache = apache_folders(config);
-    finish_setting_aside(config)?;
-    if !apache.snapshots.exists() && !apache.logs.exists() {
-        return Ok(());
-    }
     let Some(judged) = takeover::judge(options, &apache, false).map_err(|error| failed(error, config))? else {
         return Ok(());
     };
@@ -59,58 +61,88 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
     }
 }
 
-/// Notes that this server writes to its own folder: from then on `version-2` is old.
+/// Records that `zoo-1` is complete and in use. From then on `version-2` is outdated.
 fn note_use(config: &Config) {
+    let _ = fs::remove_file(config.storage.data_dir.join(PROMISED));
     let file = config.storage.data_dir.join(USED);
     if !file.exists()
-        && let Err(error) = fs::write(&file, "")
+        && let Err(error) = write_durably(&config.storage.data_dir, USED, "")
     {
-        tracing::warn!(file = %file.display(), %error, "cannot be written: if {FOLDER} is lost, old data may be taken over");
+        tracing::warn!(file = %file.display(), %error, "cannot write marker file, outdated data may be imported if {FOLDER} is lost");
     }
 }
 
-/// Whether this server has had data of its own that are not there any more.
+fn forget_use(data_dir: &Path) -> io::Result<()> {
+    match fs::remove_file(data_dir.join(USED)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => File::open(data_dir)?.sync_all(),
+    }
+}
+
+/// Reads [`PROMISED`]. Invalid content puts the history in doubt.
+fn promised(data_dir: &Path) -> io::Result<(Epoch, bool)> {
+    let text = match fs::read_to_string(data_dir.join(PROMISED)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Epoch(0), false)),
+        text => text?,
+    };
+    let parse = |(epoch, in_doubt): (&str, &str)| Some((Epoch(epoch.parse().ok()?), in_doubt.parse().ok()?));
+    Ok(text.split_once(' ').and_then(parse).unwrap_or((Epoch(0), true)))
+}
+
+fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
+    let path = folder.join(name);
+    // An existing file may belong to another user, or be a symbolic link.
+    let _ = fs::remove_file(&path);
+    let mut file = File::create_new(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    File::open(folder)?.sync_all()
+}
+
+/// Whether `zoo-1` was in use and is now empty.
 fn has_lost_own(config: &Config, judged: &Judged) -> bool {
     judged.own.is_none() && config.storage.data_dir.join(USED).exists()
 }
 
 fn own_is_lost(config: &Config) -> Failure {
-    let problem = format!("{FOLDER} has no data, although this server has served from it: {APACHE_FOLDER} is older");
+    let problem = format!("{FOLDER} was in use but is now empty, and {APACHE_FOLDER} is outdated");
     let advice = format!(
-        "restore {FOLDER}; or `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` goes on with the old data of Apache's server"
+        "restore {FOLDER}, or run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` to accept the outdated data"
     );
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
 }
 
 fn apache_folders(config: &Config) -> ApacheFolders {
     let storage = &config.storage;
-    ApacheFolders { snapshots: storage.data_dir.join(APACHE_FOLDER), logs: storage.data_log_dir.join(APACHE_FOLDER) }
+    let [snapshots, logs] = [&storage.data_dir, &storage.data_log_dir].map(|parent| parent.join(APACHE_FOLDER));
+    let is_linked = matches!((snapshots.canonicalize(), logs.canonicalize()), (Ok(one), Ok(other)) if one == other);
+    ApacheFolders { logs: if is_linked { snapshots.clone() } else { logs }, snapshots }
 }
 
 fn apache_is_newer(config: &Config, judged: &Judged) -> Failure {
-    let problem = format!(
-        "{APACHE_FOLDER} has transactions that {FOLDER} lacks, through {}: it is not replaced",
-        judged.apache.last()
+    let problem =
+        format!("cannot export: {APACHE_FOLDER} has transactions that {FOLDER} lacks, up to {}", judged.apache.last());
+    let advice = format!(
+        "start Apache ZooKeeper without an export, or choose {FOLDER} first: `zoo-server import --use {FOLDER} ZOO_CFG`"
     );
-    let advice =
-        format!("start Apache's server as it is, or choose {FOLDER} first: `zoo-server import --use {FOLDER} ZOO_CFG`");
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
 }
 
 fn both_have_changed(config: &Config, judged: &Judged) -> Failure {
-    let own = judged.own.map_or(Zxid::ZERO, |own| own.zxid);
-    let problem = format!(
-        "both {APACHE_FOLDER} and {FOLDER} have changes that the other lacks: {APACHE_FOLDER} ends at {}, {FOLDER} at {own}",
-        judged.apache.last()
-    );
+    let end = |zxid: Zxid, time_ms: Option<i64>| match time_ms {
+        Some(time_ms) => format!("{zxid} ({})", iso_time(WallTime(time_ms))),
+        None => zxid.to_string(),
+    };
+    let own = judged.own.map_or_else(String::new, |own| end(own.zxid, own.time_ms));
+    let apache = end(judged.apache.last(), judged.apache.log_end.map(|end| end.time_ms));
+    let problem =
+        format!("{APACHE_FOLDER} and {FOLDER} have diverged: {APACHE_FOLDER} ends at {apache}, {FOLDER} at {own}");
     let advice = format!(
-        "`zoo-server import --use {APACHE_FOLDER} ZOO_CFG` goes on with the data of Apache's server, `--use {FOLDER}` with this server's; the \
-         other folder is kept"
+        "choose one with `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` or `--use {FOLDER}`; the other folder is kept"
     );
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
 }
 
-/// The error message for a folder: the fault, its place, and what to do.
 fn failed(error: TakeoverError, config: &Config) -> Failure {
     match error {
         TakeoverError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
@@ -133,24 +165,34 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
             "`zoo-server log verify {shown}` shows the damage. To discard everything from the damage on, find the last zxid before it with \
              `zoo-server log dump {shown}`, and run `zoo-server import --cut-at ZXID ZOO_CFG`"
         ),
-        _ => "restore the file from a copy; in an ensemble, move version-2 away: the others have all data".to_owned(),
+        _ => "restore the file from a copy; in an ensemble, move version-2 away: the leader sends the data".to_owned(),
     };
     Failure::new(EXIT_DATA, error, Some(&shown), Some(&advice))
 }
 
-/// Reads Apache's folder and puts its state into ours.
+/// Imports `version-2`. If `zoo-1` has data, it is renamed first.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
+    tracing::info!(zxid = %judged.apache.last(), "taking over {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
-    if let Some(epochs) = &mut epochs {
-        // What this server has promised meanwhile still holds.
-        epochs.accepted = epochs.accepted.max(judged.own.map_or(epochs.accepted, |own| own.epochs.accepted));
-        // It may have acknowledged more in the folder that is gone.
-        epochs.in_doubt |= has_lost_own(config, judged);
+    let data_dir = &config.storage.data_dir;
+    if let Some(own) = judged.own {
+        let prepare = || {
+            if epochs.is_some() {
+                // With `--use version-2`, a member may discard writes that it has acknowledged.
+                let in_doubt = judged.apache.rank() < (own.epochs.current, own.zxid);
+                write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
+            }
+            // After a power cut during the import, the next start must not conclude that `zoo-1` was lost.
+            forget_use(data_dir)
+        };
+        prepare().map_err(|error| folder_failed("writing a marker file", data_dir, &error))?;
+        set_aside(config, own.zxid)?;
     }
-    if judged.own.is_some() {
-        // `version-2` is the newer one. After a power cut before the import, the next start must not take it for an old one.
-        let _ = fs::remove_file(config.storage.data_dir.join(USED));
-        set_aside(config, judged.own.map_or(Zxid::ZERO, |own| own.zxid))?;
+    if let Some(epochs) = &mut epochs {
+        let (accepted, in_doubt) =
+            promised(data_dir).map_err(|error| folder_failed("reading", &data_dir.join(PROMISED), &error))?;
+        epochs.accepted = epochs.accepted.max(accepted);
+        epochs.in_doubt |= in_doubt || has_lost_own(config, judged);
     }
     let text = found_text(&found, epochs.as_ref());
     takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
@@ -159,8 +201,8 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     Ok(())
 }
 
-/// What Apache's folder holds, and for a member its epochs. A member that finds damage in the log takes what lies before it, and gets the rest from
-/// the others.
+/// Reads Apache's state, and for a member the epochs. A member stops at a corrupted or missing record, and receives the
+/// rest from the leader.
 fn read(
     config: &Config,
     options: &Options,
@@ -174,10 +216,10 @@ fn read(
     let found = apache_folders(config).read(&how).map_err(|error| failed(error, config))?;
     let Some(found) = found else { return Err(nothing_there(config)) };
     for doubt in &found.doubts {
-        tracing::error!("Apache's data: {doubt}");
+        tracing::error!(problem = %doubt, "data in {APACHE_FOLDER} may be incomplete");
     }
     if let (mismatches @ 1.., Some(first)) = found.digest_mismatches {
-        tracing::error!(mismatches, %first, "Apache's data: the tree's digest is not the one in the log");
+        tracing::error!(mismatches, %first, "tree digest differs from the digest in Apache's log");
     }
     if options.ensemble.is_none() {
         return Ok((found, None));
@@ -205,24 +247,19 @@ fn found_text(found: &Found, epochs: Option<&Epochs>) -> String {
     )
 }
 
-/// Renames our folder, in `dataLogDir`, too.
+/// Renames `zoo-1` in both `dataDir` and `dataLogDir`.
 fn set_aside(config: &Config, end: Zxid) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let name = format!("{FOLDER}.until-{:x}", end.0);
-    let write = || -> io::Result<()> {
-        let mut file = File::create(folder.join(GOES))?;
-        file.write_all(name.as_bytes())?;
-        file.sync_all()?;
-        File::open(&folder)?.sync_all()
-    };
-    write().map_err(|error| folder_failed("writing into it", &folder, &error))?;
+    write_durably(&folder, SET_ASIDE, &name)
+        .map_err(|error| folder_failed("writing a marker file", &folder, &error))?;
     finish_setting_aside(config)
 }
 
-/// Goes on where [`set_aside`] may have been cut off.
+/// Completes a [`set_aside`] that may have been interrupted.
 pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
-    let Ok(name) = fs::read_to_string(folder.join(GOES)) else { return Ok(()) };
+    let Ok(name) = fs::read_to_string(folder.join(SET_ASIDE)) else { return Ok(()) };
     let name = if name.is_empty() { format!("{FOLDER}.until-now") } else { name };
     // Rename the log's folder first: the marker file is in the snapshots' folder.
     let mut parents = vec![&config.storage.data_log_dir, &config.storage.data_dir];
@@ -231,20 +268,20 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
         let source = config::folder(parent);
         let target = free_name(parent, &name);
         let is_there =
-            source.join(GOES).exists() || fs::read_dir(&source).is_ok_and(|mut entries| entries.next().is_some());
+            source.join(SET_ASIDE).exists() || fs::read_dir(&source).is_ok_and(|mut entries| entries.next().is_some());
         if is_there {
             let renamed = fs::rename(&source, &target).and_then(|()| File::open(parent)?.sync_all());
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
-            // If the folder comes back by hand, it is to stay.
-            let _ = fs::remove_file(target.join(GOES));
-            tracing::info!("the older data of this server are kept as {}", target.display());
+            // Otherwise a folder that the operator moves back would be renamed again.
+            let _ = fs::remove_file(target.join(SET_ASIDE));
+            tracing::info!(folder = %target.display(), "renamed outdated data folder");
         }
         fs::create_dir_all(&source).map_err(|error| folder_failed("creating the folder", &source, &error))?;
     }
     Ok(())
 }
 
-/// A name that is not taken yet.
+/// Appends a number to `name` if it already exists.
 fn free_name(parent: &Path, name: &str) -> PathBuf {
     let numbered = (2..).map(|number| parent.join(format!("{name}.{number}")));
     let mut names = std::iter::once(parent.join(name)).chain(numbered);
@@ -256,7 +293,6 @@ fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
     Failure::new(EXIT_DATA, problem, None, Some("check free disk space, and that the server's user may write there"))
 }
 
-/// The configuration, and what a server would be told.
 fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
     let config = run::load(&Source::File(args.file.clone()), &args.settings)?;
     let options = run::server_options(&config)?;
@@ -272,33 +308,50 @@ fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
 
 /// `zoo-server import`.
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
-    ended(if args.check { check(args) } else { import_now(args) })
+    ended(if args.check {
+        check(args)
+    } else {
+        with_folders(&args.config, |config, options| import_now(args, config, options))
+    })
 }
 
-fn import_now(args: &ImportArgs) -> Result<ExitCode, Failure> {
-    let (config, options) = configured(&args.config)?;
+/// Runs a command that may create files in `zoo-1`, and corrects their owner even if the command fails.
+fn with_folders(
+    args: &ConfigArgs,
+    command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
+) -> Result<ExitCode, Failure> {
+    let (config, options) = configured(args)?;
+    let result = command(&config, &options);
+    give_to_owners(&config);
+    result
+}
+
+fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
-    finish_setting_aside(&config)?;
-    let apache = apache_folders(&config);
-    let judged =
-        takeover::judge(&options, &apache, args.preferred.is_some()).map_err(|error| failed(error, &config))?;
-    let Some(judged) = judged else { return Err(nothing_there(&config)) };
+    finish_setting_aside(config)?;
+    // Without its log, `zoo-1` would look older than it is.
+    config::check_log(&storage.data_dir, &storage.data_log_dir, args.preferred == Some(Preferred::Apache))?;
+    let apache = apache_folders(config);
+    let judged = takeover::judge(options, &apache, args.preferred.is_some()).map_err(|error| failed(error, config))?;
+    let Some(judged) = judged else { return Err(nothing_there(config)) };
     match (judged.decision, args.preferred, &judged.own) {
-        (_, Some(Preferred::Own), None) => return Err(no_own_data(&config)),
+        (_, Some(Preferred::Own), None) => return Err(no_own_data(config)),
         (Decision::Own | Decision::OwnInDoubt, None | Some(Preferred::Own), _) => {
             run::say(&format!("nothing to do: {FOLDER} has the newest data\n"));
         }
-        (Decision::Unknown, None, _) => return Err(both_have_changed(&config, &judged)),
+        (Decision::Apache, None, _) if options.ensemble.is_none() && has_lost_own(config, &judged) => {
+            return Err(own_is_lost(config));
+        }
+        (Decision::Unknown, None, _) => return Err(both_have_changed(config, &judged)),
         (Decision::Apache | Decision::Unknown, Some(Preferred::Own), Some(own)) => {
-            takeover::keep_own(&options, judged.apache, own).map_err(|error| failed(error, &config))?;
-            run::say(&format!("the next start goes on with {FOLDER}\n"));
+            takeover::keep_own(options, judged.apache, own).map_err(|error| failed(error, config))?;
+            run::say(&format!("the next start uses {FOLDER}\n"));
         }
         (_, Some(Preferred::Apache), _) | (Decision::Apache, None, _) => {
-            take_over(&config, &options, &judged, args.cut_at)?;
+            take_over(config, options, &judged, args.cut_at)?;
         }
     }
-    give_to_owners(&config);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -307,23 +360,28 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// An administrator may run a command for the user that runs the server: our files get the owner of the folder that they are in.
+/// Hands files that root has created in `zoo-1` to the owner of the enclosing folder, so that the server's user can
+/// open them.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
-        let files = fs::read_dir(&folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        for path in files.chain([folder.clone()]) {
-            if let Err(error) = give(&path, parent) {
-                tracing::warn!(path = %path.display(), %error, "the owner cannot be changed to that of dataDir");
+        let Ok(entries) = fs::read_dir(&folder) else { continue };
+        let files = entries.flatten().map(|entry| (entry.path(), &folder));
+        for (path, like) in std::iter::once((folder.clone(), parent)).chain(files) {
+            if let Err(error) = give(&path, like) {
+                tracing::warn!(path = %path.display(), %error, "cannot change file owner");
             }
         }
     }
 }
 
-/// Gives a file or folder the owner of another. Who may not change owners has made it as the right one.
+/// If root owns `path`, changes its owner to that of `like`. Does nothing without the permission.
 fn give(path: &Path, like: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.uid() != 0 {
+        return Ok(());
+    }
     let owner = fs::metadata(like)?;
-    match chown(path, Some(owner.uid()), Some(owner.gid())) {
+    match lchown(path, Some(owner.uid()), Some(owner.gid())) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         result => result,
     }
@@ -331,11 +389,11 @@ fn give(path: &Path, like: &Path) -> io::Result<()> {
 
 fn nothing_there(config: &Config) -> Failure {
     let ApacheFolders { snapshots, .. } = apache_folders(config);
-    let problem = "there are no data of an Apache ZooKeeper server";
+    let problem = "no Apache ZooKeeper data found";
     Failure::new(EXIT_DATA, problem, Some(&snapshots.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// Reads everything and says what a start would take over.
+/// `zoo-server import --check`.
 fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let (config, options) = configured(&args.config)?;
     let apache = apache_folders(&config).standing().map_err(|error| failed(error, &config))?;
@@ -349,32 +407,31 @@ fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
 
 /// `zoo-server export`.
 pub(super) fn export(args: &ExportArgs) -> ExitCode {
-    ended(export_now(&args.config))
+    ended(with_folders(&args.config, export_now))
 }
 
-fn export_now(args: &ConfigArgs) -> Result<ExitCode, Failure> {
-    let (config, options) = configured(args)?;
+fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     if !config::folder(&config.storage.data_dir).exists() {
-        return Err(no_own_data(&config));
+        return Err(no_own_data(config));
     }
-    // A log that is not mounted is not exported as an empty one.
-    finish_setting_aside(&config)?;
+    // An unmounted log must not be exported as an empty one.
+    finish_setting_aside(config)?;
     config::check_log(&config.storage.data_dir, &config.storage.data_log_dir, false)?;
-    let judged = takeover::judge(&options, &apache_folders(&config), false).map_err(|error| failed(error, &config))?;
+    let judged = takeover::judge(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
     if let Some(judged) = judged.filter(|judged| matches!(judged.decision, Decision::Apache | Decision::Unknown)) {
-        return Err(apache_is_newer(&config, &judged));
+        return Err(apache_is_newer(config, &judged));
     }
-    let mut files = NewFolders::make(&config)
-        .map_err(|error| folder_failed("making the new folder", &config.storage.data_dir, &error))?;
+    let mut files = NewFolders::make(config)
+        .map_err(|error| folder_failed("creating the new folder", &config.storage.data_dir, &error))?;
     let folders = files.folders.clone();
-    let exported = takeover::export(&options, &mut files, |exported| put_in_place(&folders, &config, exported));
+    let exported = takeover::export(options, &mut files, |exported| put_in_place(&folders, config, exported));
     let Exported { zxid, znodes, sessions, records, .. } = match exported {
         Ok(exported) => exported,
         Err(error) => {
             folders.iter().for_each(|folder| _ = fs::remove_dir_all(folder));
             return Err(match error {
-                GiveBackError::Open(error) => advice::start_failed(&StartError::Folder(error), &config),
-                GiveBackError::Noted(error) => failed(error, &config),
+                GiveBackError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
+                GiveBackError::Noted(error) => failed(error, config),
                 GiveBackError::Export(error @ (ExportError::Empty | ExportError::InDoubt)) => {
                     Failure::new(EXIT_DATA, error, Some(&config.storage.data_dir.display()), None)
                 }
@@ -382,9 +439,8 @@ fn export_now(args: &ConfigArgs) -> Result<ExitCode, Failure> {
             });
         }
     };
-    give_to_owners(&config);
-    // Now version-2 has everything.
-    let _ = fs::remove_file(config.storage.data_dir.join(USED));
+    // `version-2` is up to date again.
+    let _ = forget_use(&config.storage.data_dir);
     run::say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \
          in its log\n"
@@ -392,7 +448,7 @@ fn export_now(args: &ConfigArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Where the new files are made: beside the place in which they are to stand.
+/// The `version-2.new` folders in which an export is built.
 struct NewFolders {
     /// For snapshots and for the log, or one for both.
     folders: Vec<PathBuf>,
@@ -400,7 +456,7 @@ struct NewFolders {
 
 impl NewFolders {
     fn make(config: &Config) -> io::Result<Self> {
-        // By way of a link both may be the same.
+        // One may be a symbolic link to the other.
         let mut folders = vec![config.storage.data_dir.canonicalize()?, config.storage.data_log_dir.canonicalize()?];
         folders.dedup();
         for folder in &mut folders {
@@ -428,19 +484,19 @@ impl Target for NewFolders {
     }
 }
 
-/// Makes the new files durable and puts them in the place of `version-2`, which is renamed.
+/// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
 ///
-/// If the power goes in between, an Apache server must not start with a part of them. So where the log has a folder of its own, the old
-/// snapshots go first and the new ones come last: Apache's server refuses a log without snapshots.
+/// Apache must not start from a partial export after a power cut, and it refuses a log without snapshots. So with a
+/// separate `dataLogDir`, the old snapshots are moved first and the new ones last.
 fn put_in_place(folders: &[PathBuf], config: &Config, exported: &Exported) -> io::Result<ApacheFolders> {
     for folder in folders {
-        let parent = folder.parent().expect("it was made in one");
+        let own = folder.with_file_name(FOLDER);
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
-            give(&path, parent)?;
+            give(&path, &own)?;
             File::open(&path)?.sync_all()?;
         }
-        give(folder, parent)?;
+        give(folder, &own)?;
         File::open(folder)?.sync_all()?;
     }
     let old_name = format!("{APACHE_FOLDER}.until-{:x}", exported.zxid.0);
@@ -452,8 +508,10 @@ fn put_in_place(folders: &[PathBuf], config: &Config, exported: &Exported) -> io
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            exchange(folder, place)?;
-            fs::rename(folder, free_name(place.parent().expect("it is in one"), &old_name))?;
+            // The old data must never be named `version-2.new`: the next export deletes that folder.
+            let kept = free_name(place.parent().expect("it is in one"), &old_name);
+            fs::rename(folder, &kept)?;
+            exchange(&kept, place)?;
         } else {
             fs::rename(folder, place)?;
         }

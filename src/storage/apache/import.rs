@@ -1,7 +1,8 @@
-//! Puts a state that was read from Apache's folder into our empty one.
+//! Writes an imported state to our empty folder.
 //!
-//! It is installed as a leader's snapshot is. The name of the first segment is what makes it count: after a power cut before that, our folder
-//! has no data, and the next start begins again. The epochs are durable before, so no promise is forgotten.
+//! The state is installed like a snapshot from a leader. Renaming the first segment is the commit point: after an
+//! earlier power cut our folder has no data, and the next start repeats the import. The epochs are saved first, so no
+//! promise is lost.
 
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};
@@ -21,30 +22,33 @@ pub fn epochs_of(apache: &Standing, last: Zxid) -> Result<Epochs, StorageError> 
     epochs::of_apache(apache.accepted, apache.current, last)
 }
 
-/// The data that are written into our folder.
+/// The input of [`install`].
 pub struct Import {
     /// The state.
     pub found: Found,
     /// For a member of an ensemble.
     pub epochs: Option<Epochs>,
-    /// Where it comes from.
+    /// The summary of the source folder, for `origin`.
     pub apache: Standing,
 }
 
 /// Installs the state. `tail` is the end of our log, which must be empty. `log_ids` are random.
 ///
 /// # Errors
-/// As the disk's. Then our folder has no data, or all of it.
+/// If the disk fails. Our folder then has all of the data or none.
 pub fn install(
     disk: &mut dyn Disk,
     import: Import,
     tail: &LogTail,
     options: Options,
     log_ids: [u64; 2],
+    progress: &mut dyn FnMut(),
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
-        epochs::save(disk, EpochChange { history: None, ..epochs.into() })?;
+        // A member without data may already have promised an epoch.
+        let accepted = Some(epochs.accepted.max(epochs::read(disk, Zxid::ZERO)?.epochs.accepted));
+        epochs::save(disk, EpochChange { accepted, history: None, ..epochs.into() })?;
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();
@@ -52,23 +56,25 @@ pub fn install(
     let source = Box::new(ImageSource::new(tree.cut(), sessions.into_iter().collect()));
     drop(tree);
     core.handle(Command::Install { source, log_id: log_ids[1] });
-    work(&mut core, disk, |report| match report {
+    work(&mut core, disk, progress, |report| match report {
         Report::InstallFailed { error, .. } => Err(error),
         report => Ok(matches!(report, Report::Installed { .. })),
     })?;
     core.handle(Command::Close);
-    work(&mut core, disk, |report| Ok(report == Report::Closed))?;
+    work(&mut core, disk, progress, |report| Ok(report == Report::Closed))?;
     origin::save(disk, &Origin { apache, own })
 }
 
-/// Has the core work until `is_done` says so of a report.
+/// Drives the core until `is_done` returns true for a report.
 fn work(
     core: &mut LogCore,
     disk: &mut dyn Disk,
+    progress: &mut dyn FnMut(),
     mut is_done: impl FnMut(Report) -> Result<bool, StorageError>,
 ) -> Result<(), StorageError> {
     let mut done = Vec::new();
     loop {
+        progress();
         let again = core.step(disk);
         while let Some(report) = core.poll_report() {
             if let Report::Failed(error) = report {

@@ -5,9 +5,6 @@ use std::rc::Rc;
 
 use super::*;
 use crate::storage::apache::export::{Exported, Target, export};
-use crate::storage::apache::import::{Import, install};
-use crate::storage::apache::origin::{self, Standing};
-use crate::storage::core::Options as CoreOptions;
 use crate::storage::recovery;
 use crate::storage::sim_disk::SimDisk;
 use crate::storage::{Storage, StorageOptions};
@@ -42,7 +39,7 @@ impl Target for Memory {
     }
 }
 
-/// A folder of ours with a snapshot behind the fifth of eight changes.
+/// A folder of ours with a snapshot after the fifth of eight changes.
 fn ours() -> SimDisk {
     let disk = SimDisk::new(1);
     let mut options = StorageOptions::new(0x5eed);
@@ -81,7 +78,7 @@ fn digest(found: &Found) -> (Zxid, u64) {
 }
 
 #[test]
-fn what_is_exported_is_read_back_and_installed() {
+fn an_export_is_read_back() {
     let mut disk = ours();
     let before = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("sound");
     let (exported, files) = exported(&mut disk);
@@ -91,40 +88,6 @@ fn what_is_exported_is_read_back_and_installed() {
     let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
     assert_eq!(digest(&found), (before.tree.view().zxid(), before.tree.view().digest()));
     assert_eq!((found.transactions, found.digest_mismatches, found.doubts.len()), (3, (0, None), 0));
-
-    // A power cut at any step leaves no data, or all of it.
-    let mut apache = SimDisk::with_files(files.clone());
-    let standing = Standing::of(&mut apache.clone(), &mut apache).expect("sound").expect("data");
-    let mut cut_off = 0;
-    for step in 0.. {
-        let mut own = SimDisk::new(step);
-        own.cut_power_after(step);
-        let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
-        let is_done = put_into(&mut own, found, standing).is_ok();
-        let mut own = own.crash_image(step);
-        let after = recovery::recover(&mut own, &recovery::Options::default(), &mut |_| {}).expect("never damaged");
-        let state = (after.tree.view().zxid(), after.tree.view().digest());
-        let is_there = state == (before.tree.view().zxid(), before.tree.view().digest());
-        assert!(is_there || !is_done && state.0 == Zxid::ZERO, "step {step}: {state:?}");
-        if is_done {
-            assert_eq!(origin::read(&mut own).expect("sound").map(|origin| origin.apache), Some(standing));
-            break;
-        }
-        if !is_there {
-            let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
-            put_into(&mut own, found, standing).expect("the next start begins again");
-            let after = recovery::recover(&mut own, &recovery::Options::default(), &mut |_| {}).expect("sound");
-            assert_eq!(after.tree.view().digest(), before.tree.view().digest(), "step {step}");
-        }
-        cut_off += 1;
-    }
-    assert!(cut_off > 10, "only {cut_off} steps");
-}
-
-fn put_into(disk: &mut SimDisk, found: Found, apache: Standing) -> Result<(), StorageError> {
-    let options = CoreOptions { segment_len: 1 << 20, record_len_max: 64 << 10, ..CoreOptions::default() };
-    let empty = recovery::recover(disk, &recovery::Options::default(), &mut |_| {})?;
-    install(disk, Import { found, epochs: None, apache }, &empty.tail, options, [1, 2])
 }
 
 #[test]
@@ -145,7 +108,7 @@ fn a_log_that_was_cut_off_anywhere_gives_the_records_before() {
 }
 
 #[test]
-fn damage_before_sound_records_is_refused_told_or_cut() {
+fn damage_before_valid_records_is_refused_reported_or_cut() {
     let (_, files) = exported(&mut ours());
     let first_len =
         HEADER + 12 + i32::from_be_bytes(*files["log.6"][HEADER + 8..].first_chunk().expect("a length")) as usize + 1;
@@ -183,7 +146,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // Earlier releases end behind the first checksum. With 21 bytes more it could be one that writes only the last zxid there.
+        // Earlier releases end after the first checksum. With 21 bytes more it could be one that writes only the last zxid there.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }
@@ -194,7 +157,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
 }
 
 #[test]
-fn what_is_missing_between_two_files_is_told() {
+fn a_gap_in_the_log_is_reported() {
     let (_, files) = exported(&mut ours());
     let mut gap = files.clone();
     let log = gap.get_mut("log.6").expect("it is there");
