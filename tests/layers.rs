@@ -147,6 +147,25 @@ fn unsafe_stays_in_listed_modules() {
     assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
+/// Operators filter by target. The default target is the module path, which changes when code moves.
+#[test]
+fn log_messages_have_a_documented_target() {
+    let guide = include_str!("../src/guide/monitoring.md");
+    let mut violations = Vec::new();
+    for (_, file, text) in source_files() {
+        for (at, call) in
+            ["error!(", "warn!(", "info!(", "debug!(", "trace!("].iter().flat_map(|call| text.match_indices(call))
+        {
+            let target =
+                text[at + call.len()..].trim_start().strip_prefix("target: \"").and_then(|rest| rest.split('"').next());
+            if !target.is_some_and(|target| guide.contains(&format!("\n| `{target}` |"))) {
+                violations.push(format!("{file}:{}: target {target:?}", text[..at].lines().count()));
+            }
+        }
+    }
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
+}
+
 #[test]
 fn files_are_of_readable_length() {
     // Split a longer file by topic. Comments do not count, so that the limit never discourages documentation.

@@ -26,7 +26,7 @@ Exit codes:
 
 /// Quiet unless something is wrong, except for start and stop, and for a member of an ensemble: who leads since when, and why an election
 /// began.
-const LOG_LEVEL_DEFAULT: &str = "warn,zoo_server::cli::run=info,zoo_server::cli::takeover=info,zoo_server::replica::node::ensemble=info,zoo_server::server::peers=info";
+const LOG_LEVEL_DEFAULT: &str = "warn,server=info,ensemble=info,import=info";
 
 /// A coordination server that every ZooKeeper client can use unchanged.
 #[derive(Clone, Debug, Parser)]
@@ -43,7 +43,8 @@ pub(super) struct Cli {
 /// Logging options. Logs go to standard error.
 #[derive(Args, Clone, Debug)]
 pub(super) struct LogArgs {
-    /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,zoo_server::storage=debug`.
+    /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,storage=debug`. The targets are
+    /// server, ensemble, storage, import and client.
     #[arg(
         long,
         global = true,

@@ -8,7 +8,7 @@
 //! hide those about a member. The address comes first, because an unknown server can claim any id. Beyond [`SUBJECTS_MAX`], addresses and
 //! servers share one count.
 //!
-//! Two kinds of lines are not limited: debug lines, and those of the command line itself, which no client can cause.
+//! Two kinds of lines are not limited: debug lines, and those of the [`UNLIMITED_TARGETS`].
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -34,8 +34,8 @@ const SUBJECTS_MAX: usize = 32;
 /// Interval between summaries of suppressed lines.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Lines with this target prefix are not limited.
-const COMMAND_LINE: &str = concat!(env!("CARGO_CRATE_NAME"), "::cli");
+/// No client or peer can cause lines with these targets.
+const UNLIMITED_TARGETS: [&str; 2] = ["server", "import"];
 
 /// The tracing layer that applies the rate limit.
 #[derive(Clone, Default)]
@@ -152,7 +152,7 @@ impl LogLimit {
 impl<S: Subscriber> Layer<S> for LogLimit {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        let is_limited = *metadata.level() <= Level::INFO && !metadata.target().starts_with(COMMAND_LINE);
+        let is_limited = *metadata.level() <= Level::INFO && !UNLIMITED_TARGETS.contains(&metadata.target());
         !is_limited || self.admits(event)
     }
 }
@@ -161,9 +161,12 @@ impl Summary {
     fn log(&self) {
         let Self { level, dropped, message } = self;
         match *level {
-            Level::ERROR => tracing::error!(dropped, "more lines like this were not logged: {message}"),
-            Level::WARN => tracing::warn!(dropped, "more lines like this were not logged: {message}"),
-            _ => tracing::info!(dropped, "more lines like this were not logged: {message}"),
+            Level::ERROR => tracing::error!(
+                target: "server",
+                dropped, "more lines like this were not logged: {message}"
+            ),
+            Level::WARN => tracing::warn!(target: "server", dropped, "more lines like this were not logged: {message}"),
+            _ => tracing::info!(target: "server", dropped, "more lines like this were not logged: {message}"),
         }
     }
 }
@@ -241,16 +244,16 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(Count(count.clone())).with(limit.clone());
         let flood = |lines: u32| {
             for peer in 0..lines {
-                tracing::warn!(target: "server", peer, "rubbish from {}", "somebody");
+                tracing::warn!(target: "client", peer, "rubbish from {}", "somebody");
             }
         };
         let summary = |dropped| Summary { level: Level::WARN, dropped, message: "rubbish from somebody".to_owned() };
         tracing::subscriber::with_default(subscriber, || {
             flood(1000);
             assert_eq!(logged(), LINES_MAX);
-            tracing::info!(target: "server", "something else");
-            (0..1000).for_each(|_| tracing::debug!(target: "server", "asked for"));
-            (0..1000).for_each(|_| tracing::warn!("from the command line"));
+            tracing::info!(target: "client", "something else");
+            (0..1000).for_each(|_| tracing::debug!(target: "client", "asked for"));
+            (0..1000).for_each(|_| tracing::warn!(target: "server", "from the command line"));
             assert_eq!(logged(), 2001);
             assert_eq!(limit.end_period(), [summary(u64::from(1000 - LINES_MAX))]);
             flood(1000);
@@ -270,9 +273,9 @@ mod tests {
         let line = |peer: &str, server: i64| {
             let peer: Option<SocketAddr> = peer.parse().ok();
             match peer {
-                Some(peer) if server == 0 => tracing::warn!(target: "server", %peer, "closed"),
-                Some(_) => tracing::warn!(target: "server", server, ?peer, "refused"),
-                None => tracing::warn!(target: "server", server, "gone"),
+                Some(peer) if server == 0 => tracing::warn!(target: "client", %peer, "closed"),
+                Some(_) => tracing::warn!(target: "client", server, ?peer, "refused"),
+                None => tracing::warn!(target: "client", server, "gone"),
             }
             count.swap(0, Ordering::Relaxed)
         };

@@ -61,7 +61,7 @@ pub(super) fn is_json() -> bool {
 /// Formats a JSON line with the standard log fields and additional `fields`.
 pub(super) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -> String {
     let time = iso_time(clock::wall());
-    let first = [("timestamp", time.as_str()), ("level", level), ("message", message), ("target", "zoo_server")];
+    let first = [("timestamp", time.as_str()), ("level", level), ("message", message), ("target", "server")];
     let fields = fields.iter().map(|(name, value)| (*name, value.as_str()));
     let line: Map<_, _> =
         first.into_iter().chain(fields).map(|(name, value)| (name.to_owned(), value.into())).collect();
@@ -151,7 +151,7 @@ impl Shared {
             let _ = io::stderr().write_all(&bytes);
             bytes.clear();
             if dropped > 0 {
-                tracing::warn!(dropped, "log lines were dropped: standard error is read too slowly");
+                tracing::warn!(target: "server", dropped, "log lines were dropped: standard error is read too slowly");
             }
         }
     }

@@ -111,7 +111,7 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
     let config = load(&source, &args.settings)?;
     for line in config.notices.lines() {
-        tracing::warn!("{line}");
+        tracing::warn!(target: "server", "{line}");
     }
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
@@ -138,7 +138,10 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
     config::expect_log(&storage.data_dir, &storage.data_log_dir);
     let (address, secure) = (server.address(), server.secure_address());
-    tracing::info!(%address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION, "server started");
+    tracing::info!(
+        target: "server",
+        %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION, "server started"
+    );
     let banner = if logging::is_json() {
         json_banner(&config, address, secure)
     } else {
@@ -186,6 +189,7 @@ fn warn_of_exposed_ports(config: &Config) {
     let ports = config.quorum.as_ref().map(config::QuorumConfig::exposed_ports).unwrap_or_default();
     if !ports.is_empty() {
         tracing::warn!(
+            target: "server",
             ?ports,
             "servers do not authenticate each other: only a firewall protects the quorum and election ports, and with them all data"
         );
@@ -206,7 +210,7 @@ fn fault() -> Result<Option<Fault>, Failure> {
     let Ok(text) = std::env::var(FAULT_VARIABLE) else { return Ok(None) };
     match text.parse() {
         Ok(fault) => {
-            tracing::warn!(fault = text, "disk fault injection is enabled");
+            tracing::warn!(target: "server", fault = text, "disk fault injection is enabled");
             Ok(Some(fault))
         }
         Err(problem) => Err(Failure::new(EXIT_CONFIG, problem, Some(&FAULT_VARIABLE), Some("unset it"))),
@@ -227,7 +231,7 @@ fn serve(server: Server, banner: &str) -> ExitCode {
             logging::flush();
             std::process::exit(i32::from(EXIT_FAILED));
         }
-        tracing::info!(?signal, "shutting down");
+        tracing::info!(target: "server", ?signal, "shutting down");
         stop();
     });
     let _watch = match watch {

@@ -50,6 +50,7 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
         Decision::OwnInDoubt => {
             note_use(config);
             tracing::warn!(
+                target: "import",
                 "an Apache server has changed {APACHE_FOLDER}, but {FOLDER} is newer: this server joins without a vote until it has the \
                  leader's history"
             );
@@ -68,7 +69,10 @@ fn note_use(config: &Config) {
     if !file.exists()
         && let Err(error) = write_durably(&config.storage.data_dir, USED, "")
     {
-        tracing::warn!(file = %file.display(), %error, "cannot write marker file, outdated data may be imported if {FOLDER} is lost");
+        tracing::warn!(
+            target: "import",
+            file = %file.display(), %error, "cannot write marker file, outdated data may be imported if {FOLDER} is lost"
+        );
     }
 }
 
@@ -172,7 +176,7 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
 
 /// Imports `version-2`. If `zoo-1` has data, it is renamed first.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
-    tracing::info!(zxid = %judged.apache.last(), "taking over {APACHE_FOLDER}");
+    tracing::info!(target: "import", zxid = %judged.apache.last(), "taking over {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
     let data_dir = &config.storage.data_dir;
     if let Some(own) = judged.own {
@@ -197,7 +201,7 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     let text = found_text(&found, epochs.as_ref());
     takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
     note_use(config);
-    tracing::info!("taken over from {APACHE_FOLDER}, which is unchanged: {text}");
+    tracing::info!(target: "import", "taken over from {APACHE_FOLDER}, which is unchanged: {text}");
     Ok(())
 }
 
@@ -216,10 +220,10 @@ fn read(
     let found = apache_folders(config).read(&how).map_err(|error| failed(error, config))?;
     let Some(found) = found else { return Err(nothing_there(config)) };
     for doubt in &found.doubts {
-        tracing::error!(problem = %doubt, "data in {APACHE_FOLDER} may be incomplete");
+        tracing::error!(target: "import", problem = %doubt, "data in {APACHE_FOLDER} may be incomplete");
     }
     if let (mismatches @ 1.., Some(first)) = found.digest_mismatches {
-        tracing::error!(mismatches, %first, "tree digest differs from the digest in Apache's log");
+        tracing::error!(target: "import", mismatches, %first, "tree digest differs from the digest in Apache's log");
     }
     if options.ensemble.is_none() {
         return Ok((found, None));
@@ -274,7 +278,7 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
             // Otherwise a folder that the operator moves back would be renamed again.
             let _ = fs::remove_file(target.join(SET_ASIDE));
-            tracing::info!(folder = %target.display(), "renamed outdated data folder");
+            tracing::info!(target: "import", folder = %target.display(), "renamed outdated data folder");
         }
         fs::create_dir_all(&source).map_err(|error| folder_failed("creating the folder", &source, &error))?;
     }
@@ -369,7 +373,7 @@ fn give_to_owners(config: &Config) {
         let files = entries.flatten().map(|entry| (entry.path(), &folder));
         for (path, like) in std::iter::once((folder.clone(), parent)).chain(files) {
             if let Err(error) = give(&path, like) {
-                tracing::warn!(path = %path.display(), %error, "cannot change file owner");
+                tracing::warn!(target: "import", path = %path.display(), %error, "cannot change file owner");
             }
         }
     }

@@ -184,7 +184,10 @@ pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
         && !expected.exists()
         && let Err(error) = fs::write(&expected, "")
     {
-        tracing::warn!(file = %expected.display(), %error, "cannot write marker file, an unmounted dataLogDir may go unnoticed");
+        tracing::warn!(
+            target: "storage",
+            file = %expected.display(), %error, "cannot write marker file, an unmounted dataLogDir may go unnoticed"
+        );
     }
 }
 

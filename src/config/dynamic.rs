@@ -151,7 +151,10 @@ impl DynamicFiles {
             let file = next_file(static_file);
             match remove(&file) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(file = %file.display(), %error, "cannot remove the file of an outdated proposed configuration");
+                    tracing::warn!(
+                        target: "ensemble",
+                        file = %file.display(), %error, "cannot remove the file of an outdated proposed configuration"
+                    );
                 }
                 _ => {}
             }
@@ -176,13 +179,17 @@ impl DynamicFiles {
         let copy = dynamic(&self.in_data_dir);
         if let Some(reason) = unchanged {
             tracing::warn!(
+                target: "ensemble",
                 file = %copy.display(), reason,
                 "cannot save the ensemble's configuration next to zoo.cfg, saved it in dataDir; the next start uses it"
             );
         } else if self.static_file.as_deref().is_some_and(Path::is_symlink)
             && let Err(error) = write(&copy, format!("{text}{}", self.comments).as_bytes())
         {
-            tracing::warn!(%error, "cannot copy the ensemble's configuration to dataDir; it is lost if the target of zoo.cfg is replaced");
+            tracing::warn!(
+                target: "ensemble",
+                %error, "cannot copy the ensemble's configuration to dataDir; it is lost if the target of zoo.cfg is replaced"
+            );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);
         let older = versions(&self.in_data_dir).into_iter().filter(|(version, _)| *version < membership.version);

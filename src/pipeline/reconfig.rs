@@ -111,16 +111,19 @@ fn changed(quorum: &QuorumView, wish: &ReconfigRequest<'_>, zxid: Zxid) -> Resul
     };
     let changed = quorum.newest.changed(&change, zxid.0, quorum.rules).map_err(|refused| match refused {
         ChangeRefused::Arguments(why) => {
-            tracing::info!(why, "reconfiguration rejected");
+            tracing::info!(target: "client", why, "reconfiguration rejected");
             ErrorCode::BAD_ARGUMENTS
         }
         ChangeRefused::Number(why) => {
-            tracing::info!(why, "reconfiguration rejected");
+            tracing::info!(target: "client", why, "reconfiguration rejected");
             ErrorCode::MARSHALLING_ERROR
         }
     })?;
     if !changed.contains_quorum(quorum.synced.iter().copied()) {
-        tracing::info!(synced = ?quorum.synced, "reconfiguration rejected: the synced servers are not a quorum of the new configuration");
+        tracing::info!(
+            target: "client",
+            synced = ?quorum.synced, "reconfiguration rejected: the synced servers are not a quorum of the new configuration"
+        );
         return Err(ErrorCode::NEW_CONFIG_NO_QUORUM);
     }
     Ok(changed)

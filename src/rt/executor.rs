@@ -206,7 +206,10 @@ where
             let _guard = options.alarm.as_ref().map(Alarm::guard);
             // Without the filter the executor is correct, but slower.
             if let Err(error) = barrier::spare_others() {
-                tracing::debug!(%error, "cannot install a seccomp filter, so each sleep of {executor_name} interrupts the other cores");
+                tracing::debug!(
+                    target: "server",
+                    %error, "cannot install a seccomp filter, so each sleep of {executor_name} interrupts the other cores"
+                );
             }
             let executor = match build(&executor_name, core, &options) {
                 Ok(executor) => executor,

@@ -136,9 +136,15 @@ impl Doorman {
                 let Some(place) = wanted else { continue };
                 match self.move_to(place, is_secure).await {
                     Ok(()) => *wanted = None,
-                    Err(error) if is_reported => tracing::debug!(%place, error, "the new port is still not open"),
+                    Err(error) if is_reported => tracing::debug!(
+                        target: "client",
+                        %place, error, "the new port is still not open"
+                    ),
                     Err(error) => {
-                        tracing::error!(%place, error, "cannot open the new client port, keeping the old one and retrying");
+                        tracing::error!(
+                            target: "client",
+                            %place, error, "cannot open the new client port, keeping the old one and retrying"
+                        );
                         is_reported = true;
                     }
                 }
@@ -150,7 +156,10 @@ impl Doorman {
     /// open until the new one is: a wrong address in a reconfiguration must not lock out this server's clients.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
-            tracing::warn!(%place, "the configuration names a client port that this server's zoo.cfg does not enable, not opening it");
+            tracing::warn!(
+                target: "client",
+                %place, "the configuration names a client port that this server's zoo.cfg does not enable, not opening it"
+            );
             return Ok(());
         };
         let Some(before) = self.open[index].listener.upgrade() else { return Ok(()) };
@@ -169,7 +178,10 @@ impl Doorman {
                 Ok(listener) => {
                     let OpenDoor { door, close, .. } = self.open.swap_remove(index);
                     close.set();
-                    tracing::info!(from = %before.local_addr(), to = %listener.local_addr(), "client port changed");
+                    tracing::info!(
+                        target: "client",
+                        from = %before.local_addr(), to = %listener.local_addr(), "client port changed"
+                    );
                     if !is_secure {
                         self.shared.client_port.store(listener.local_addr().port(), Ordering::Relaxed);
                     }
@@ -242,7 +254,7 @@ async fn run(
         let accepted = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "could not accept a client connection");
+                tracing::warn!(target: "client", %error, "could not accept a client connection");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -252,7 +264,10 @@ async fn run(
         }
         let address = accepted.peer.ip();
         if limits.total > 0 && shared.connections() >= u64::from(limits.total) {
-            tracing::warn!(%address, max = limits.total, "too many connections (maxCnxns), closing connection");
+            tracing::warn!(
+                target: "client",
+                %address, max = limits.total, "too many connections (maxCnxns), closing connection"
+            );
             shared.rejected.fetch_add(1, Ordering::Relaxed);
             continue;
         }
@@ -261,6 +276,7 @@ async fn run(
             if files_told.is_none_or(|told| now.since(told) >= FILES_TOLD_PAUSE) {
                 files_told = Some(now);
                 tracing::warn!(
+                    target: "client",
                     %address, limit = limits.files,
                     "too many open files, rejecting new clients; raise the limit (ulimit -n, or LimitNOFILE of systemd)"
                 );
@@ -269,7 +285,10 @@ async fn run(
             continue;
         }
         if !shared.per_address.enter(address, door, limits.per_address) {
-            tracing::warn!(%address, max = limits.per_address, "too many connections from one address (maxClientCnxns), closing connection");
+            tracing::warn!(
+                target: "client",
+                %address, max = limits.per_address, "too many connections from one address (maxClientCnxns), closing connection"
+            );
             shared.rejected.fetch_add(1, Ordering::Relaxed);
             continue;
         }

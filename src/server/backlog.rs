@@ -46,7 +46,10 @@ impl<'a> Backlog<'a> {
             return self.send_some();
         }
         if let Err(error) = self.keep(&bytes) {
-            tracing::debug!(%error, "cannot buffer the snapshot on disk, serializing it at the learner's pace");
+            tracing::debug!(
+                target: "ensemble",
+                %error, "cannot buffer the snapshot on disk, serializing it at the learner's pace"
+            );
             self.send_all()?;
             self.first = Some(bytes);
         }

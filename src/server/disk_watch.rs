@@ -62,6 +62,7 @@ impl HangWatch {
         }
         self.told = Some((since, lasts.max(WARNING_PAUSE) * 2));
         tracing::warn!(
+            target: "storage",
             lasts_ms = lasts.as_millis() as u64,
             "a disk operation has not finished, writes are waiting: the disk hangs or is overloaded"
         );
@@ -101,6 +102,7 @@ impl SlowOperations {
         self.step = None;
         if let Some(unsaid) = self.may_say() {
             tracing::warn!(
+                target: "storage",
                 write_ms = write.as_millis() as u64,
                 sync_ms = sync.as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
@@ -124,6 +126,7 @@ impl SlowOperations {
         let Some(took) = self.step.take() else { return false };
         if let Some(unsaid) = self.may_say() {
             tracing::warn!(
+                target: "storage",
                 took_ms = took.as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
                 others_since_the_last_warning = unsaid,

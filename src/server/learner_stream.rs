@@ -138,7 +138,10 @@ fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
         Ok(()) => drop(pieces.send_blocking(Piece::End)),
         Err(Ended::Unwanted) => {}
         Err(Ended::Failed(error)) => {
-            tracing::warn!(%error, "could not read the buffered snapshot for a learner, closing its connection; it will reconnect");
+            tracing::warn!(
+                target: "ensemble",
+                %error, "could not read the buffered snapshot for a learner, closing its connection; it will reconnect"
+            );
         }
     }
 }
@@ -156,6 +159,7 @@ fn send_log(folder: PathBuf, after: Zxid, through: Zxid, pieces: &Sender<Piece>)
         Ok(()) if is_wanted => drop(pieces.send_blocking(Piece::End)),
         Ok(()) => {}
         Err(error) => tracing::warn!(
+            target: "ensemble",
             %error, %after, %through,
             "could not read the log for a learner, closing its connection; it will reconnect"
         ),

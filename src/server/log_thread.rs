@@ -158,6 +158,7 @@ pub(super) fn run(
                         Ok(()) => LogMessage::Configured,
                         Err(error) => {
                             tracing::error!(
+                                target: "storage",
                                 %error,
                                 "cannot save the ensemble's configuration, leaving the quorum and retrying; free disk space or make \
                                  dataDir writable"
@@ -244,37 +245,43 @@ fn report(core: &mut LogCore, to_replica: &Sender<ToReplicaInbox>, slow: &mut Sl
             }
             Report::Room { admit_through, full } => LogMessage::Room { admit_through, full },
             Report::SnapshotDone(done) => {
-                tracing::info!(zxid = %done.zxid, bytes = done.len, records = done.records, "snapshot written");
+                tracing::info!(
+                    target: "storage",
+                    zxid = %done.zxid, bytes = done.len, records = done.records, "snapshot written"
+                );
                 LogMessage::SnapshotDone { zxid: done.zxid, len: Some(done.len) }
             }
             Report::SnapshotFailed { zxid, error } => {
-                tracing::error!(%zxid, %error, "snapshot failed; the log is not affected");
+                tracing::error!(target: "storage", %zxid, %error, "snapshot failed; the log is not affected");
                 LogMessage::SnapshotDone { zxid, len: None }
             }
             Report::Purged { files } => {
-                tracing::info!(?files, "old files removed");
+                tracing::info!(target: "storage", ?files, "old files removed");
                 continue;
             }
             Report::Truncated { through } => {
-                tracing::warn!(%through, "truncated the log at the leader's request");
+                tracing::warn!(target: "storage", %through, "truncated the log at the leader's request");
                 return Told::Cut;
             }
             Report::TruncateImpossible { to, error } => {
-                tracing::warn!(%to, %error, "cannot truncate the log to this zxid; a snapshot from the leader is needed");
+                tracing::warn!(
+                    target: "storage",
+                    %to, %error, "cannot truncate the log to this zxid; a snapshot from the leader is needed"
+                );
                 LogMessage::TruncateImpossible
             }
             Report::Kept { .. } => LogMessage::Kept,
             Report::EpochsSaved => LogMessage::EpochsSaved,
             Report::EpochsFailed { error } => {
-                tracing::error!(%error, "no disk space to save the epoch");
+                tracing::error!(target: "storage", %error, "no disk space to save the epoch");
                 LogMessage::EpochsFailed
             }
             Report::Installed { zxid } => {
-                tracing::info!(%zxid, "installed snapshot from leader");
+                tracing::info!(target: "storage", %zxid, "installed snapshot from leader");
                 LogMessage::Installed(zxid)
             }
             Report::InstallFailed { zxid, error } => {
-                tracing::error!(%zxid, %error, "no disk space for the leader's snapshot");
+                tracing::error!(target: "storage", %zxid, %error, "no disk space for the leader's snapshot");
                 LogMessage::InstallFailed(zxid)
             }
             Report::Failed(error) => return Told::Ended(failed(error)),
@@ -294,12 +301,15 @@ fn reload(
     to_replica: &Sender<ToReplicaInbox>,
 ) -> Result<LogCore, StorageError> {
     let (core, recovered) = recovery::reload(core, disk, how, &mut |_| {})?;
-    tracing::info!(zxid = %recovered.tree.view().zxid(), "recovered after log truncation");
+    tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "recovered after log truncation");
     let _ = to_replica.send_blocking(ToReplicaInbox::Log(LogMessage::Reloaded(Box::new(recovered))));
     Ok(core)
 }
 
 fn failed(error: StorageError) -> Ended {
-    tracing::error!(%error, "disk failure, shutting down; acknowledged writes are recovered on restart");
+    tracing::error!(
+        target: "storage",
+        %error, "disk failure, shutting down; acknowledged writes are recovered on restart"
+    );
     Ended::Failed(error)
 }

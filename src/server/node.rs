@@ -144,7 +144,7 @@ impl Server {
     /// The error names the problem, its location and the remedy.
     pub fn start(mut options: Options) -> Result<Self, StartError> {
         if let Err(error) = limits::raise_open_files() {
-            tracing::warn!(%error, "the limit of open files could not be raised");
+            tracing::warn!(target: "server", %error, "the limit of open files could not be raised");
         }
         // A member must log any record that other servers accept. On a standalone server a request creates one record,
         // or two if its session is upgraded to a global one.
@@ -385,7 +385,7 @@ impl Server {
     pub fn stop(self) {
         self.stopper()();
         if let Err(error) = self.wait() {
-            tracing::error!(%error, "the server did not shut down cleanly");
+            tracing::error!(target: "server", %error, "the server did not shut down cleanly");
         }
     }
 
@@ -394,7 +394,7 @@ impl Server {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         let _ = self.to_replica.send_blocking(ToReplicaInbox::Crash);
         if let Err(error) = self.wait() {
-            tracing::error!(%error, "the server did not shut down cleanly");
+            tracing::error!(target: "server", %error, "the server did not shut down cleanly");
         }
     }
 }

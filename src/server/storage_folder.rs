@@ -53,6 +53,7 @@ pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
     let is_direct = ring.is_direct();
     if !is_direct {
         tracing::warn!(
+            target: "storage",
             folder = %options.log_folder.display(),
             "the file system refuses O_DIRECT, using the page cache; writes are equally durable but slower"
         );
@@ -88,6 +89,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         recovery::recover(&mut *folder.disk, &how_to_recover(options), &mut |progress| reporter.tell(progress))?;
     for damage in &recovered.passed_over {
         tracing::error!(
+            target: "storage",
             %damage,
             "a snapshot is damaged, recovered all data from an older one and the log; it is kept as *.damaged \
              until there are enough valid snapshots"
@@ -95,23 +97,28 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
     }
     if let Some(cut) = &recovered.tail.cut {
         let (file, offset, bytes) = (&cut.file, cut.offset, cut.len);
-        tracing::warn!(file, offset, bytes, "truncated a torn write at the end of the log; it was never acknowledged");
+        tracing::warn!(
+            target: "storage",
+            file, offset, bytes, "truncated a torn write at the end of the log; it was never acknowledged"
+        );
     }
     if let Some(log_end) = recovered.tail.behind_snapshot {
         let snapshot = recovered.tail.end.zxid;
         tracing::warn!(
+            target: "storage",
             %log_end, %snapshot,
             "the log ends before the newest snapshot, starting from the snapshot: the log folder is an older copy, and this server has \
              lost the writes after the snapshot"
         );
     }
     for note in &recovered.tail.notes {
-        tracing::info!(note, "note from log recovery");
+        tracing::info!(target: "storage", note, "note from log recovery");
     }
     if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
-        tracing::error!(mismatches, %first, "tree digest differs from the digest in the log");
+        tracing::error!(target: "storage", mismatches, %first, "tree digest differs from the digest in the log");
     }
     tracing::info!(
+        target: "storage",
         zxid = %recovered.tree.view().zxid(),
         znodes = recovered.tree.view().node_count(),
         sessions = recovered.sessions.len(),
@@ -149,10 +156,10 @@ impl Reporter {
         match progress {
             Progress::Snapshot { zxid, read, len } => {
                 let percent = (read * 100).checked_div(len).unwrap_or(100).min(100);
-                tracing::warn!(snapshot = %zxid, percent, "recovering");
+                tracing::warn!(target: "storage", snapshot = %zxid, percent, "recovering");
             }
             Progress::Log { zxid, transactions, segments_left } => {
-                tracing::warn!(%zxid, transactions, segments_left, "recovering");
+                tracing::warn!(target: "storage", %zxid, transactions, segments_left, "recovering");
             }
         }
     }

@@ -159,7 +159,7 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
         let now = clock::now();
         if now.since(reported).as_secs() >= 1 {
             reported = now;
-            tracing::warn!("writing the imported snapshot");
+            tracing::warn!(target: "import", "writing the imported snapshot");
         }
     };
     import::install(disk, import, &recovered.tail, options.storage.clone(), log_ids, &mut progress)

@@ -393,7 +393,7 @@ impl Link {
     fn send(&mut self, frames: &[u8]) {
         self.last_send = Instant::now();
         if let Err(error) = self.stream.write_all(frames) {
-            debug!(%error, "cannot send request, closing connection");
+            debug!(target: "client", %error, "cannot send request, closing connection");
             let _ = self.stream.socket().shutdown(Shutdown::Both);
         }
     }
@@ -501,7 +501,7 @@ impl Shared {
                     Ok(Some((stream, frames))) => {
                         any_served = true;
                         let end = self.serve(stream, frames);
-                        debug!(%host, %end, "connection closed");
+                        debug!(target: "client", %host, %end, "connection closed");
                         self.disconnected();
                     }
                     Ok(None) => {
@@ -509,7 +509,7 @@ impl Shared {
                         self.tell(&Event::of_connection(Event::EXPIRED));
                     }
                     Err(error) => {
-                        debug!(%host, %error, "cannot connect");
+                        debug!(target: "client", %host, %error, "cannot connect");
                         problems.push(format!("{host}: {}", problem_text(&error)));
                     }
                 }
@@ -702,7 +702,7 @@ impl Shared {
         let answer = if header.err == ErrorCode::OK {
             Ok(Answer { body: body.to_vec() })
         } else {
-            debug!(op = %first.op, err = %header.err, "refused");
+            debug!(target: "client", op = %first.op, err = %header.err, "refused");
             Err(Error::keeper(header.err, first.path.as_deref()))
         };
         // The caller may have stopped waiting.

@@ -156,7 +156,7 @@ impl Replica {
         let sessions = self.pipeline.sessions();
         let (is_there, has_begun) = (sessions.timeout_ms(session).is_some(), sessions.is_ending(session));
         if is_there && !has_begun && !self.endings.askers.contains_key(&session) {
-            tracing::info!(%session, "session expired");
+            tracing::info!(target: "client", %session, "session expired");
             self.stats.expired_count += 1;
         }
         let client = self.endings.client(session);

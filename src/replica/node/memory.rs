@@ -62,9 +62,12 @@ impl Replica {
         let is_short = free < wanted;
         if is_short != self.memory.is_short {
             if is_short {
-                tracing::error!(used, most, "memory is nearly full: writes that add data are refused, reads continue");
+                tracing::error!(
+                    target: "storage",
+                    used, most, "memory is nearly full: writes that add data are refused, reads continue"
+                );
             } else {
-                tracing::warn!(used, most, "memory is available again: writes are accepted");
+                tracing::warn!(target: "storage", used, most, "memory is available again: writes are accepted");
             }
             self.memory.is_short = is_short;
             self.pipeline.refuse_growth(is_short);

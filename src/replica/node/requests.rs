@@ -347,12 +347,15 @@ impl Replica {
     pub(super) fn handle_room(&mut self, now: Now, admit_through: u64, full: bool) {
         if full && !self.log_full {
             let bytes_left = admit_through.saturating_sub(self.log_given);
-            tracing::warn!(bytes_left, "no disk space for another log segment, using the remaining space in the log");
+            tracing::warn!(
+                target: "storage",
+                bytes_left, "no disk space for another log segment, using the remaining space in the log"
+            );
         }
         self.log_admit_through = admit_through;
         self.log_full = full;
         if !full && std::mem::take(&mut self.is_out_of_room) {
-            tracing::warn!("disk space is available again: writes are accepted");
+            tracing::warn!(target: "storage", "disk space is available again: writes are accepted");
         }
         self.append_held();
         self.endings.room_changed();
@@ -379,7 +382,10 @@ impl Replica {
     /// Records that the disk is full and that this write, or the next, does not fit.
     fn note_out_of_room(&mut self, now: Now) {
         if !std::mem::replace(&mut self.is_out_of_room, true) {
-            tracing::error!("the disk is full: writes are refused until space is freed, reads continue");
+            tracing::error!(
+                target: "storage",
+                "the disk is full: writes are refused until space is freed, reads continue"
+            );
             self.note_full_disk(now, true);
         }
     }

@@ -13,7 +13,7 @@ impl Replica {
         }
         self.tick_ensemble(now);
         for (session, owner) in self.pipeline.expire_local(now.instant) {
-            tracing::info!(%session, "local session expired");
+            tracing::info!(target: "client", %session, "local session expired");
             self.stats.expired_count += 1;
             self.close_ended(owner, None);
         }

@@ -87,7 +87,7 @@ impl Leader {
         let dial = self.dial.borrow();
         let Some((_, outbox)) = self.connection(&dial, id) else { return };
         if outbox.push(bytes).is_err() {
-            tracing::warn!("send queue to the leader is full, closing connection");
+            tracing::warn!(target: "ensemble", "send queue to the leader is full, closing connection");
             drop(dial);
             self.lost(id);
         }
@@ -113,7 +113,7 @@ impl Leader {
             Ok(stream) => Rc::new(stream),
             Err(error) => {
                 if self.is_current(id) {
-                    tracing::warn!(leader = leader.0, %error, "the leader cannot be reached");
+                    tracing::warn!(target: "ensemble", leader = leader.0, %error, "the leader cannot be reached");
                     self.lost(id);
                 }
                 return;
@@ -125,7 +125,7 @@ impl Leader {
             let outbox = Outbox::new(stream.clone(), self.options.link_bytes_max);
             dial.connection = Some((stream.clone(), outbox));
         }
-        tracing::debug!(leader = leader.0, address = %stream.peer(), "connected to the leader");
+        tracing::debug!(target: "ensemble", leader = leader.0, address = %stream.peer(), "connected to the leader");
         self.events.push(Event::LeaderConnected(id));
         loop {
             let mut bytes = Vec::new();
@@ -144,7 +144,10 @@ impl Leader {
                     }
                 }
                 ended => {
-                    tracing::debug!(leader = leader.0, error = ?ended.err(), "the connection to the leader has ended");
+                    tracing::debug!(
+                        target: "ensemble",
+                        leader = leader.0, error = ?ended.err(), "the connection to the leader has ended"
+                    );
                     self.lost(id);
                     return;
                 }
@@ -184,7 +187,10 @@ impl Leader {
                 match address::connect(&self.resolver, &address.quorum, share).await {
                     Ok(stream) => return Ok(stream),
                     Err(error) => {
-                        tracing::debug!(leader = leader.0, address = %address.quorum, %error, "no connection to the leader yet");
+                        tracing::debug!(
+                            target: "ensemble",
+                            leader = leader.0, address = %address.quorum, %error, "no connection to the leader yet"
+                        );
                         last = Some(error);
                     }
                 }

@@ -101,15 +101,21 @@ impl Links {
         let listener = loop {
             match bind.listen(&self.resolver, BACKLOG).await {
                 Ok(listener) => break listener,
-                Err(error) if is_told => tracing::debug!(%error, "the quorum port is still not open"),
+                Err(error) if is_told => tracing::debug!(
+                    target: "ensemble",
+                    %error, "the quorum port is still not open"
+                ),
                 Err(error) => {
-                    tracing::error!(%error, "cannot open the quorum port, retrying; followers cannot connect");
+                    tracing::error!(
+                        target: "ensemble",
+                        %error, "cannot open the quorum port, retrying; followers cannot connect"
+                    );
                     is_told = true;
                 }
             }
             sleep(RETRY).await;
         };
-        tracing::debug!(address = %listener.local_addr(), "the quorum port is open");
+        tracing::debug!(target: "ensemble", address = %listener.local_addr(), "the quorum port is open");
         loop {
             match listener.accept().await {
                 Ok(accepted) => {
@@ -118,7 +124,7 @@ impl Links {
                     self.events.taken().await;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a learner could not be accepted");
+                    tracing::warn!(target: "ensemble", %error, "a learner could not be accepted");
                     sleep(RETRY).await;
                 }
             }
@@ -128,7 +134,7 @@ impl Links {
     fn opened(self: &Rc<Self>, stream: Rc<Stream>) {
         let id = LinkId(self.next.get());
         self.next.set(id.0.wrapping_add(1));
-        tracing::debug!(link = id.0, peer = %stream.peer(), "a learner has connected");
+        tracing::debug!(target: "ensemble", link = id.0, peer = %stream.peer(), "a learner has connected");
         let outbox = Outbox::new(stream.clone(), self.options.link_bytes_max);
         let links = Rc::downgrade(self);
         outbox.on_progress(move || {
@@ -157,7 +163,10 @@ impl Links {
                     self.events.taken().await;
                 }
                 ended => {
-                    tracing::debug!(link = id.0, peer = %stream.peer(), error = ?ended.err(), "the learner's connection has ended");
+                    tracing::debug!(
+                        target: "ensemble",
+                        link = id.0, peer = %stream.peer(), error = ?ended.err(), "the learner's connection has ended"
+                    );
                     self.lost(id);
                     return;
                 }
@@ -180,7 +189,10 @@ impl Links {
         let Some(link) = links.get(&id) else { return };
         if link.outbox.push(bytes).is_err() {
             let (peer, max) = (link.stream.peer(), self.options.link_bytes_max);
-            tracing::warn!(link = id.0, %peer, max, "send queue of a learner is full, closing connection");
+            tracing::warn!(
+                target: "ensemble",
+                link = id.0, %peer, max, "send queue of a learner is full, closing connection"
+            );
             drop(links);
             self.lost(id);
             return;
@@ -247,6 +259,7 @@ impl Links {
         for id in budget::excess(queues, strangers_max, observers_max) {
             let peer = self.links.borrow().get(&id).map(|link| link.stream.peer());
             tracing::warn!(
+                target: "ensemble",
                 link = id.0,
                 ?peer,
                 "send queues of non-voting learners are too large, closing the connection with the longest queue"

@@ -231,7 +231,10 @@ impl Outbox {
                     sleep(START_PAUSE).await;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "could not start a thread for a learner, closing its connection");
+                    tracing::warn!(
+                        target: "ensemble",
+                        %error, "could not start a thread for a learner, closing its connection"
+                    );
                     return Err(error);
                 }
             }

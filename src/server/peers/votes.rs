@@ -192,7 +192,7 @@ impl Votes {
             }
             match found {
                 Ok((kept, listeners)) => {
-                    tracing::info!(?binds, "election port changed");
+                    tracing::info!(target: "ensemble", ?binds, "election port changed");
                     self.ports.borrow_mut().retain(|port| {
                         let is_kept = kept.contains(&port.address);
                         if !is_kept {
@@ -202,9 +202,12 @@ impl Votes {
                     });
                     return self.open(listeners);
                 }
-                Err(error) if is_told => tracing::debug!(%error, "the new election port is still not open"),
+                Err(error) if is_told => tracing::debug!(
+                    target: "ensemble",
+                    %error, "the new election port is still not open"
+                ),
                 Err(error) => {
-                    tracing::error!(%error, "cannot open the new election port, retrying");
+                    tracing::error!(target: "ensemble", %error, "cannot open the new election port, retrying");
                     is_told = true;
                 }
             }
@@ -320,9 +323,12 @@ impl Votes {
         let mut peers = self.peers.borrow_mut();
         let is_told = peers.get_mut(&to).is_some_and(|peer| std::mem::replace(&mut peer.is_unreachable_told, true));
         if is_told {
-            tracing::debug!(server = to.0, %error, "election port of peer is still unreachable");
+            tracing::debug!(target: "ensemble", server = to.0, %error, "election port of peer is still unreachable");
         } else {
-            tracing::info!(server = to.0, %error, "election port of peer is unreachable, retrying while a vote is pending");
+            tracing::info!(
+                target: "ensemble",
+                server = to.0, %error, "election port of peer is unreachable, retrying while a vote is pending"
+            );
         }
     }
 
@@ -371,7 +377,10 @@ impl Votes {
             match listener.accept().await {
                 Ok(accepted) => self.accepted(accepted),
                 Err(error) => {
-                    tracing::warn!(%error, "a connection to the election port could not be accepted");
+                    tracing::warn!(
+                        target: "ensemble",
+                        %error, "a connection to the election port could not be accepted"
+                    );
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -396,10 +405,16 @@ impl Votes {
             votes.handshakes.borrow_mut().retain(|(other, _)| *other != number);
             match hello {
                 None => {
-                    tracing::debug!(peer = %stream.peer(), "handshake on the election port timed out, closing connection")
+                    tracing::debug!(
+                        target: "ensemble",
+                        peer = %stream.peer(), "handshake on the election port timed out, closing connection"
+                    )
                 }
                 Some(Err(error)) => {
-                    tracing::warn!(peer = %stream.peer(), %error, "invalid handshake on the election port, closing connection");
+                    tracing::warn!(
+                        target: "ensemble",
+                        peer = %stream.peer(), %error, "invalid handshake on the election port, closing connection"
+                    );
                 }
                 Some(Ok(hello)) => match Rc::try_unwrap(stream) {
                     Ok(stream) => votes.introduced(hello, stream, bytes),
@@ -414,13 +429,17 @@ impl Votes {
         let (from, my_id) = (hello.server, self.options.my_id);
         if from == my_id {
             tracing::warn!(
+                target: "ensemble",
                 peer = %stream.peer(), id = from.0,
                 "a peer connected with this server's id: two servers have the same myid"
             );
             return;
         }
         if !self.make_place(from) {
-            tracing::debug!(peer = %stream.peer(), id = from.0, "invalid server id, closing connection");
+            tracing::debug!(
+                target: "ensemble",
+                peer = %stream.peer(), id = from.0, "invalid server id, closing connection"
+            );
             return;
         }
         if from > my_id {
@@ -475,7 +494,7 @@ impl Votes {
     /// Registers an established connection and closes the previous one.
     fn connected(self: &Rc<Self>, id: ServerId, stream: Stream, rest: Vec<u8>) {
         stream.watch_peer(self.options.connect_timeout.max(Duration::from_secs(2)));
-        tracing::debug!(server = id.0, peer = %stream.peer(), "election connection established");
+        tracing::debug!(target: "ensemble", server = id.0, peer = %stream.peer(), "election connection established");
         let connection = Rc::new(Connection { stream, to_send: Signal::default() });
         {
             let mut peers = self.peers.borrow_mut();
@@ -544,7 +563,10 @@ impl Votes {
             let burst = match self.hand_over(id, &mut bytes).await {
                 Ok(burst) => burst,
                 Err(error) => {
-                    tracing::warn!(server = id.0, peer = %connection.stream.peer(), %error, "malformed message on the election port, closing connection");
+                    tracing::warn!(
+                        target: "ensemble",
+                        server = id.0, peer = %connection.stream.peer(), %error, "malformed message on the election port, closing connection"
+                    );
                     self.ended(id, &connection, None);
                     return;
                 }
@@ -589,7 +611,10 @@ impl Votes {
         if !self.is_current(id, connection) {
             return;
         }
-        tracing::debug!(server = id.0, peer = %connection.stream.peer(), ?error, "election connection closed");
+        tracing::debug!(
+            target: "ensemble",
+            server = id.0, peer = %connection.stream.peer(), ?error, "election connection closed"
+        );
         let mut peers = self.peers.borrow_mut();
         if !self.is_member(id) {
             peers.remove(&id);

@@ -19,15 +19,21 @@ impl State {
         let serves = self.serves(options);
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         let Ok(request) = ConnectRequest::decode(&mut Reader::new(frame)) else {
-            tracing::debug!(peer = %connection.peer, "invalid connect request, closing connection");
+            tracing::debug!(target: "client", peer = %connection.peer, "invalid connect request, closing connection");
             return Flow::Close;
         };
         if !serves {
-            tracing::debug!(peer = %connection.peer, standing = ?self.standing, "not serving clients, closing connection");
+            tracing::debug!(
+                target: "client",
+                peer = %connection.peer, standing = ?self.standing, "not serving clients, closing connection"
+            );
             return Flow::Close;
         }
         if self.standing == Standing::ReadOnly && request.read_only != Some(true) {
-            tracing::debug!(peer = %connection.peer, "client does not accept read-only mode, closing connection");
+            tracing::debug!(
+                target: "client",
+                peer = %connection.peer, "client does not accept read-only mode, closing connection"
+            );
             return Flow::Close;
         }
         connection.stage = Stage::Connecting;
@@ -61,7 +67,7 @@ impl State {
         let Some(connection) = self.connection(id).filter(|connection| connection.stage == Stage::Connecting) else {
             return;
         };
-        tracing::debug!(peer = %connection.peer, %session, timeout_ms, "session open");
+        tracing::debug!(target: "client", peer = %connection.peer, %session, timeout_ms, "session open");
         connection.stage = Stage::Open;
         connection.session = session;
         connection.timeout_ms = timeout_ms;
@@ -79,7 +85,7 @@ impl State {
     pub(super) fn refused(&mut self, id: ConnectionId) {
         self.answer_handshake(id, SessionId::NONE, 0, [0; PASSWORD_LEN]);
         if let Some(connection) = self.connection(id) {
-            tracing::debug!(peer = %connection.peer, "session refused");
+            tracing::debug!(target: "client", peer = %connection.peer, "session refused");
             connection.stage = Stage::Ending;
         }
     }

@@ -131,7 +131,10 @@ impl Handshakes {
             return false;
         }
         let stream = longest.remove();
-        tracing::warn!(peer = %stream.peer(), "TLS handshake too slow while the handshake limit is reached, closing connection");
+        tracing::warn!(
+            target: "client",
+            peer = %stream.peer(), "TLS handshake too slow while the handshake limit is reached, closing connection"
+        );
         stream.shutdown();
         true
     }

@@ -559,6 +559,7 @@ impl State {
                 return;
             };
             tracing::warn!(
+                target: "client",
                 peer = %connection.peer, bytes, max = options.held_bytes_max,
                 "too many unsent responses, closing the connection with the largest backlog"
             );
@@ -609,7 +610,7 @@ impl State {
     /// Handles a change of role. Closes all client connections, as Apache does, because the outcome of their pending
     /// requests is unknown.
     fn stand(&mut self, standing: Standing, version: Version) {
-        tracing::debug!(?standing, zxid = %version.zxid(), "shard received the server's new role");
+        tracing::debug!(target: "client", ?standing, zxid = %version.zxid(), "shard received the server's new role");
         self.standing = standing;
         (self.lease, self.is_silent) = (Self::first_lease(standing), false);
         self.since = clock::now();
@@ -654,7 +655,10 @@ impl State {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));
             if connection.stage != Stage::Connecting && now.since(connection.heard) > session_timeout + patience {
-                tracing::debug!(peer = %connection.peer, session = %connection.session, "connection timed out, closing it");
+                tracing::debug!(
+                    target: "client",
+                    peer = %connection.peer, session = %connection.session, "connection timed out, closing it"
+                );
                 // Apache counts both cases in this metric.
                 self.stats.figures.add(Counter::SessionlessConnectionsExpired, 1);
                 connection.give_up();

@@ -84,6 +84,7 @@ impl Shard {
             let len = i32::from_be_bytes(*head);
             let Some(len) = usize::try_from(len).ok().filter(|len| *len <= self.options.frame_bytes_max) else {
                 tracing::warn!(
+                    target: "client",
                     peer = %connection.peer, len, max = self.options.frame_bytes_max,
                     "request length is invalid or too large (jute.maxbuffer), closing connection"
                 );
@@ -198,7 +199,7 @@ impl State {
         let mut reader = Reader::new(frame);
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         let Ok(header) = RequestHeader::decode(&mut reader) else {
-            tracing::debug!(peer = %connection.peer, "malformed request header, closing connection");
+            tracing::debug!(target: "client", peer = %connection.peer, "malformed request header, closing connection");
             return Flow::Close;
         };
         connection.stats.received += 1;
@@ -212,7 +213,10 @@ impl State {
         if !options.enforced_schemes.is_empty()
             && !connection.identities.iter().any(|id| options.enforced_schemes.contains(id.scheme.as_ref()))
         {
-            tracing::warn!(peer = %connection.peer, "client is not authenticated with a required scheme, closing connection");
+            tracing::warn!(
+                target: "client",
+                peer = %connection.peer, "client is not authenticated with a required scheme, closing connection"
+            );
             let refusal = ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH;
             put_header_reply(&mut connection.out, header.xid, Zxid::ZERO, refusal);
             connection.stage = Stage::Ending;
@@ -311,7 +315,10 @@ impl State {
             self.stats.figures.add(counter, 1);
         }
         if options.auth.ensemble.is_other(&request.scheme, request.auth.unwrap_or_default()) {
-            tracing::warn!(peer = %connection.peer, "the client names another ensemble (ensembleAuthName), closing connection");
+            tracing::warn!(
+                target: "client",
+                peer = %connection.peer, "the client names another ensemble (ensembleAuthName), closing connection"
+            );
             return Flow::Close;
         }
         let proved = match request.auth {
@@ -333,7 +340,10 @@ impl State {
                     Err(TooMany { is_first }) => {
                         self.stats.auth_failed += 1;
                         if is_first {
-                            tracing::warn!(peer = %connection.peer, "too many credentials on one connection, ignoring the others");
+                            tracing::warn!(
+                                target: "client",
+                                peer = %connection.peer, "too many credentials on one connection, ignoring the others"
+                            );
                         }
                         ErrorCode::AUTH_FAILED
                     }
@@ -345,7 +355,10 @@ impl State {
             Err(auth::AuthFailed) => {
                 self.stats.auth_failed += 1;
                 let scheme: String = request.scheme.chars().take(SCHEME_LOGGED_MAX).collect();
-                tracing::warn!(peer = %connection.peer, scheme, "authentication failed, closing connection");
+                tracing::warn!(
+                    target: "client",
+                    peer = %connection.peer, scheme, "authentication failed, closing connection"
+                );
                 put_header_reply(&mut connection.out, header.xid, Zxid::ZERO, ErrorCode::AUTH_FAILED);
                 connection.stage = Stage::Ending;
                 self.count_sent(slot);

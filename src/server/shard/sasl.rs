@@ -33,7 +33,10 @@ impl State {
                 match exchange.take(token, &sasl.users, process::random_bytes::<NONCE_BYTES>) {
                     Ok(Step::Challenge(challenge)) => (ErrorCode::OK, Some(challenge)),
                     Ok(Step::Proved { user, token }) => {
-                        tracing::debug!(peer = %connection.peer, session = %connection.session, user, "authenticated");
+                        tracing::debug!(
+                            target: "client",
+                            peer = %connection.peer, session = %connection.session, user, "authenticated"
+                        );
                         match connection.identities.add(auth::sasl_identities(&user, &options.auth)) {
                             Ok(()) => (ErrorCode::OK, Some(token)),
                             Err(TooMany { .. }) => (ErrorCode::AUTH_FAILED, None),
@@ -42,7 +45,10 @@ impl State {
                     Err(refused) => {
                         let is_enforced = options.enforced_schemes.contains(SCHEME);
                         let may_stay = sasl.failed_allowed && !is_enforced;
-                        tracing::warn!(peer = %connection.peer, %refused, may_stay, "SASL authentication failed");
+                        tracing::warn!(
+                            target: "client",
+                            peer = %connection.peer, %refused, may_stay, "SASL authentication failed"
+                        );
                         match (may_stay, is_enforced) {
                             (true, _) => (ErrorCode::OK, None),
                             (false, true) => (ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH, None),

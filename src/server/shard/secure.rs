@@ -151,7 +151,10 @@ impl State {
                 connection.stage = Stage::Finishing;
                 continue;
             }
-            tracing::info!(peer = %connection.peer, "TLS 1.2 key reached its data limit, closing connection");
+            tracing::info!(
+                target: "client",
+                peer = %connection.peer, "TLS 1.2 key reached its data limit, closing connection"
+            );
             connection.stage = Stage::Ending;
             if !connection.has_unsent() && !connection.is_writing {
                 Shard::all_said(connection);
@@ -166,7 +169,10 @@ impl Shard {
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
         let tls = self.options.tls.as_ref().expect("a door with TLS is opened only where there is TLS");
         let Some(_place) = Place::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {
-            tracing::warn!(peer = %stream.peer(), max = tls.handshakes_max, "too many concurrent TLS handshakes, closing connection");
+            tracing::warn!(
+                target: "client",
+                peer = %stream.peer(), max = tls.handshakes_max, "too many concurrent TLS handshakes, closing connection"
+            );
             self.count(Counter::TlsHandshakesExceeded);
             return false;
         };
@@ -179,7 +185,10 @@ impl Shard {
                     Some(Err(problem)) => problem,
                     _ => "timed out".to_owned(),
                 };
-                tracing::warn!(peer = %stream.peer(), problem, "TLS handshake failed, closing connection");
+                tracing::warn!(
+                    target: "client",
+                    peer = %stream.peer(), problem, "TLS handshake failed, closing connection"
+                );
                 self.count(Counter::UnsuccessfulHandshakes);
                 self.state.borrow_mut().stats.auth_failed += 1;
                 return false;
@@ -190,9 +199,12 @@ impl Shard {
             return false;
         };
         if let Some(subject) = session.client() {
-            tracing::debug!(peer = %connection.peer, subject, "client presented a certificate");
+            tracing::debug!(target: "client", peer = %connection.peer, subject, "client presented a certificate");
             if connection.identities.add(auth::x509_identities(&subject, &self.options.auth)).is_err() {
-                tracing::warn!(peer = %connection.peer, "the subject of the client's certificate is too long, closing connection");
+                tracing::warn!(
+                    target: "client",
+                    peer = %connection.peer, "the subject of the client's certificate is too long, closing connection"
+                );
                 return false;
             }
         }
@@ -258,7 +270,7 @@ impl Shard {
             Ok(Taken::Ended) if bytes.len() > before => Some(bytes.len() - before),
             Ok(Taken::Ended) => None,
             Err(problem) => {
-                tracing::debug!(peer = %connection.peer, problem, "TLS error, closing connection");
+                tracing::debug!(target: "client", peer = %connection.peer, problem, "TLS error, closing connection");
                 if connection.is_writing {
                     // Otherwise the reader would wait until the client has read everything.
                     connection.give_up();

@@ -91,7 +91,7 @@ impl Shard {
                 }
                 Ok(len) => arrived = self.hear_client(slot, len),
                 Err(error) => {
-                    tracing::debug!(peer = %stream.peer(), %error, "connection lost");
+                    tracing::debug!(target: "client", peer = %stream.peer(), %error, "connection lost");
                     self.count_drop(slot);
                     break;
                 }
@@ -277,7 +277,10 @@ impl Shard {
         };
         connection.is_dirty = false;
         if connection.out.len() > OUT_MAX_BYTES {
-            tracing::warn!(peer = %connection.peer, "client does not read its responses, closing connection");
+            tracing::warn!(
+                target: "client",
+                peer = %connection.peer, "client does not read its responses, closing connection"
+            );
             connection.give_up();
             return;
         }
@@ -306,7 +309,7 @@ impl Shard {
             Ok(len) => drop(unsent.drain(..len)),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => {
-                tracing::debug!(peer = %connection.peer, %error, "connection lost");
+                tracing::debug!(target: "client", peer = %connection.peer, %error, "connection lost");
                 connection.give_up();
                 return;
             }
@@ -370,7 +373,7 @@ impl Shard {
                 bytes
             };
             if let Err(error) = self.write_heard(slot, &stream, &bytes).await {
-                tracing::debug!(peer = %stream.peer(), %error, "connection lost");
+                tracing::debug!(target: "client", peer = %stream.peer(), %error, "connection lost");
                 let state = &mut *self.state.borrow_mut();
                 if let Some(connection) = state.connections.get_mut(slot).filter(|own| Rc::ptr_eq(&own.stream, &stream))
                 {

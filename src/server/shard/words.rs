@@ -279,7 +279,10 @@ impl State {
             let _ = inbox.send_blocking(ToShardInbox::Text(ticket, answer.write()));
         });
         if let Err(error) = started {
-            tracing::warn!(%error, word = word.name(), "could not start a thread for a four-letter command, closing connection");
+            tracing::warn!(
+                target: "client",
+                %error, word = word.name(), "could not start a thread for a four-letter command, closing connection"
+            );
             self.say_to_all(shard, ticket, "");
         }
     }

@@ -218,7 +218,7 @@ fn read_followed(
     }
     if let Some(damage) = start.passed_over {
         if let Some(gap) = doubts.first() {
-            tracing::error!(gap, "an older snapshot cannot replace the damaged one");
+            tracing::error!(target: "import", gap, "an older snapshot cannot replace the damaged one");
             return Err(damage);
         }
         doubts.push(format!("{damage}: using an older snapshot and the log"));

@@ -45,6 +45,7 @@ impl Replica {
         let folders = self.ensemble.as_deref().map_or(&[][..], |ensemble| &ensemble.options.data_folders);
         let Some((data_dir, command)) = restore_command(folders) else { return };
         tracing::warn!(
+            target: "ensemble",
             folder = names(folders), command, data_dir = %data_dir.display(),
             "replacing this member's data with the leader's snapshot; the old files are kept as *.replaced until two later snapshots are \
              written or the disk is full. To inspect them, run the command and start a standalone server with this dataDir"

@@ -36,7 +36,10 @@ impl Replica {
     pub(super) fn truncate(&mut self, to: Zxid) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members truncate");
         if to < ensemble.log_end {
-            tracing::warn!(from = %ensemble.log_end, %to, "truncating the log: the leader does not have its last records");
+            tracing::warn!(
+                target: "ensemble",
+                from = %ensemble.log_end, %to, "truncating the log: the leader does not have its last records"
+            );
         }
         ensemble.storage.push_back(StorageWork::Truncate { role: ensemble.role_number, to });
         self.actions.push_back(Action::Truncate(to));
@@ -50,7 +53,7 @@ impl Replica {
         self.publish_head();
         let ensemble = self.ensemble.as_deref_mut().expect("only members are sent a state");
         ensemble.history.reset(zxid);
-        tracing::info!(%zxid, "installing snapshot from leader");
+        tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
         ensemble.storage.push_back(StorageWork::Install { role: ensemble.role_number, zxid });
         let sessions = self.pipeline.sessions().iter().collect();
         self.actions.push_back(Action::Install { version, sessions, is_foreign });

@@ -60,12 +60,14 @@ impl Replica {
         if is_leader && ensemble.epochs.in_doubt {
             if !ensemble.options.is_new {
                 tracing::warn!(
+                    target: "ensemble",
                     "leading although this member may have lost acknowledged writes: no other voter has a better history"
                 );
             }
             self.save_doubt(false);
         } else if !is_leader && !ensemble.epochs.in_doubt && ensemble.is_in_doubt() && has_past(&outcome.vote) {
             tracing::warn!(
+                target: "ensemble",
                 leader = outcome.leader.0,
                 "this member has no data but the ensemble has, joining without a vote until it has the leader's history"
             );
@@ -95,6 +97,7 @@ impl Replica {
         }
         ensemble.has_told_wait = true;
         tracing::warn!(
+            target: "ensemble",
             ?missing,
             "not voting until the missing voters answer or there is a leader: this member may have lost acknowledged writes. Start the \
              missing voters. If they are lost for good, or this member is new, create the file `initialize` in its dataDir and restart it: \
@@ -112,7 +115,7 @@ impl Replica {
             return;
         };
         if following.proves_at.take_if(|at| *log_durable >= *at).is_some() {
-            tracing::info!("received the leader's history, voting from now on");
+            tracing::info!(target: "ensemble", "received the leader's history, voting from now on");
             self.save_doubt(false);
         }
     }

@@ -338,6 +338,7 @@ impl Replica {
         let followed = self.pipeline.follow(now.instant, &record, changes)?;
         if let Some(mismatch) = &followed.mismatch {
             tracing::error!(
+                target: "ensemble",
                 zxid = %mismatch.zxid, expected = mismatch.expected, actual = mismatch.actual,
                 "tree digest differs from the leader's after this transaction"
             );
@@ -632,6 +633,7 @@ impl Replica {
             following.zab.history_is_proven();
         }
         tracing::info!(
+            target: "ensemble",
             epoch = epoch.0, zxid = %self.published, leader = following.zab.leader().0, observer = following.is_observer,
             synchronised_by = following.synchronised_by, "this server follows"
         );

@@ -47,12 +47,16 @@ impl Replica {
             leading.zab.key_proposed(plan);
         }
         match plan {
-            KeyPlan::Use => tracing::info!(zxid = %done.zxid, "session password key activated, all members support it"),
+            KeyPlan::Use => tracing::info!(
+                target: "ensemble",
+                zxid = %done.zxid, "session password key activated, all members support it"
+            ),
             // No connections to close. If the key is not in use, this only informs a learner that missed the
             // withdrawal.
             KeyPlan::Withdraw if !is_in_use || self.ensemble.is_none() => {}
             KeyPlan::Withdraw => {
                 tracing::info!(
+                    target: "ensemble",
                     "session password key withdrawn, closing connections so that clients get Apache's passwords: a server does not support the \
                      key, or has zoo.sessionPasswords=apache"
                 );

@@ -198,13 +198,19 @@ impl Replica {
                     }
                     Ok(Some(packet)) => leading.zab.packet(now.instant, link, packet, history),
                     Ok(None) if !entry.has_greeted && entry.reader.unread_len() > GREETING_BYTES_MAX => {
-                        tracing::warn!(?link, peer = %entry.peer, "first packet on the quorum port is too large, closing connection");
+                        tracing::warn!(
+                            target: "ensemble",
+                            ?link, peer = %entry.peer, "first packet on the quorum port is too large, closing connection"
+                        );
                         self.close_link(link);
                         break;
                     }
                     Ok(None) => break,
                     Err(error) => {
-                        tracing::warn!(?link, peer = %entry.peer, %error, "malformed packet from learner, closing connection");
+                        tracing::warn!(
+                            target: "ensemble",
+                            ?link, peer = %entry.peer, %error, "malformed packet from learner, closing connection"
+                        );
                         self.close_link(link);
                         break;
                     }
@@ -340,7 +346,7 @@ impl Replica {
             }
             LeaderAction::Close { link, why } => {
                 let peer = self.leading().and_then(|leading| leading.peer(link));
-                tracing::info!(?link, ?peer, why, "closing learner connection");
+                tracing::info!(target: "ensemble", ?link, ?peer, why, "closing learner connection");
                 self.close_link(link);
             }
             LeaderAction::Established { epoch } => self.establish(now, epoch),
@@ -453,7 +459,7 @@ impl Replica {
         ensemble.unserved = 0;
         ensemble.full_disk.served();
         self.stats.proposal_size = [0; 3];
-        tracing::info!(epoch = epoch.0, zxid = %self.published, "this server leads");
+        tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %self.published, "this server leads");
         self.stand(Standing::Leading);
         self.keep_key(now);
     }
@@ -532,6 +538,7 @@ impl Replica {
         if self.stalled.is_too_much() {
             let peer = self.leading().and_then(|leading| leading.peer(link));
             tracing::warn!(
+                target: "ensemble",
                 ?link,
                 ?peer,
                 "backlog of forwarded requests is too large because the local disk is full or too slow, closing connection"

@@ -374,7 +374,7 @@ impl Replica {
         let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
         match Notification::decode(bytes) {
             Ok(notification) => ensemble.election.handle(now.instant, from, &notification),
-            Err(error) => tracing::warn!(from = from.0, %error, "ignoring malformed vote"),
+            Err(error) => tracing::warn!(target: "ensemble", from = from.0, %error, "ignoring malformed vote"),
         }
         self.note_history_of_others();
     }
@@ -478,7 +478,7 @@ impl Replica {
             && now.instant.since(ensemble.looking_since) >= patience;
         if is_due {
             ensemble.is_read_only = true;
-            tracing::warn!("no leader found, serving read-only clients");
+            tracing::warn!(target: "ensemble", "no leader found, serving read-only clients");
             self.publish_head();
             self.stand(Standing::ReadOnly);
         }
@@ -519,7 +519,7 @@ impl Replica {
         ensemble.elected = Some(outcome.leader)
             .filter(|leader| has_voted || outcome.supporters.is_empty() && ensemble.elected == Some(*leader));
         if outcome.role == ServerState::Leading {
-            tracing::info!(took_ms, zxid = %log_end, "elected");
+            tracing::info!(target: "ensemble", took_ms, zxid = %log_end, "elected");
             let accepted = accepted.max(ensemble.promised_beyond);
             // A member in doubt votes only after all others have answered, so its vote overrules nobody.
             options.is_counted = !ensemble.is_in_doubt();
@@ -535,7 +535,7 @@ impl Replica {
             self.actions.push_back(Action::Listen(true));
         } else {
             let is_observer = outcome.role == ServerState::Observing;
-            tracing::info!(leader = outcome.leader.0, took_ms, zxid = %log_end, "leader elected");
+            tracing::info!(target: "ensemble", leader = outcome.leader.0, took_ms, zxid = %log_end, "leader elected");
             let dial = ensemble.take_dial();
             let zab = Learner::new(options, now.instant, is_observer, outcome.leader, accepted, current, log_end);
             let mut following = Following::new(zab, dial, is_observer, packet_bytes_max, now.instant);
@@ -584,7 +584,7 @@ impl Replica {
             Role::Looking => panic!("cannot step down during an election"),
             Role::Leading(mut leading) => {
                 let led_ms = now.instant.since(leading.since).as_millis() as u64;
-                tracing::warn!(why, led_ms, "stepped down as leader, {next}");
+                tracing::warn!(target: "ensemble", why, led_ms, "stepped down as leader, {next}");
                 let ensemble = self.ensemble.as_deref_mut().expect("it was there just now");
                 if !leading.is_established {
                     ensemble.fruitless = ensemble.fruitless.saturating_add(1);
@@ -597,7 +597,7 @@ impl Replica {
             Role::Following(mut following) => {
                 let followed_ms = now.instant.since(following.since).as_millis() as u64;
                 let leader = following.zab.leader().0;
-                tracing::warn!(why, leader, followed_ms, "stopped following, {next}");
+                tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following, {next}");
                 if following.dial_at.is_none() {
                     self.actions.push_back(Action::HangUp(following.dial));
                 }

@@ -74,7 +74,10 @@ impl Replica {
     pub(in crate::replica) fn propose_configuration(&mut self, now: Now, zxid: Zxid, membership: Arc<Membership>) {
         let ensemble = self.ensemble.as_deref_mut().expect("only members are reconfigured");
         let Role::Leading(leading) = &mut ensemble.role else { unreachable!("only a leader proposes") };
-        tracing::info!(%zxid, members = %membership.to_text().replace('\n', " "), "proposing reconfiguration");
+        tracing::info!(
+            target: "ensemble",
+            %zxid, members = %membership.to_text().replace('\n', " "), "proposing reconfiguration"
+        );
         leading.zab.reconfigure(zxid, membership.clone());
         self.see(now, Some(membership));
     }
@@ -89,7 +92,10 @@ impl Replica {
             Some(membership) if !is_awaited && membership.version <= held => {}
             Some(membership) => self.see(now, Some(Arc::new(membership))),
             None if is_enabled => {
-                tracing::error!(text = %String::from_utf8_lossy(text), "leader proposed an invalid configuration");
+                tracing::error!(
+                    target: "ensemble",
+                    text = %String::from_utf8_lossy(text), "leader proposed an invalid configuration"
+                );
             }
             None if self.may_keep_its_own(text, is_awaited) => {}
             None => {
@@ -120,10 +126,14 @@ impl Replica {
         }
         let (text, version) = (String::from_utf8_lossy(text), theirs.map_or(0, |theirs| theirs.version));
         if version <= own.version || !Membership::is_reconfiguration(version) {
-            tracing::warn!(%text, "the leader's configuration differs, keeping the one in zoo.cfg because reconfigEnabled is false");
+            tracing::warn!(
+                target: "ensemble",
+                %text, "the leader's configuration differs, keeping the one in zoo.cfg because reconfigEnabled is false"
+            );
             return true;
         }
         tracing::error!(
+            target: "ensemble",
             %text,
             "the ensemble was reconfigured, and reconfigEnabled is false on this server, so it cannot take part; set \
              reconfigEnabled=true on all servers and restart this one, or add the line version={version:x} to the members in its \
@@ -144,15 +154,22 @@ impl Replica {
         }
         let (members, version) = (recovered.to_text().replace('\n', " "), recovered.version);
         if !is_leaders && newest.has_moved(options.my_id, &recovered) {
-            tracing::warn!(%members, "ignoring the configuration in the data, because its addresses differ from those in zoo.cfg");
+            tracing::warn!(
+                target: "ensemble",
+                %members, "ignoring the configuration in the data, because its addresses differ from those in zoo.cfg"
+            );
             return None;
         }
         if !self.ensemble.as_deref()?.reconfig_enabled {
-            tracing::warn!(%members, "ignoring the newer configuration in the data, because reconfigEnabled is false");
+            tracing::warn!(
+                target: "ensemble",
+                %members, "ignoring the newer configuration in the data, because reconfigEnabled is false"
+            );
             return None;
         }
         if !recovered.same_members(newest) {
             tracing::warn!(
+                target: "ensemble",
                 %members,
                 "the data has a newer configuration than zoo.cfg and its dynamic files, so a leader needs a quorum of both; if zoo.cfg \
                  is right, add the line version={version:x} to its members"
@@ -298,6 +315,7 @@ impl Replica {
         options.last_seen.take_if(|newest| newest.version <= membership.version);
         let is_changed = !before.same_members(&membership);
         tracing::info!(
+            target: "ensemble",
             version = format_args!("{:x}", membership.version), is_changed,
             members = %membership.to_text().replace('\n', " "), "ensemble configuration activated"
         );
@@ -318,7 +336,10 @@ impl Replica {
         let Role::Leading(leading) = &mut ensemble.role else { unreachable!("only a leader activates") };
         leading.is_configuration_saved = false;
         if designated != my_id {
-            tracing::info!(designated = designated.0, "handing over leadership after reconfiguration");
+            tracing::info!(
+                target: "ensemble",
+                designated = designated.0, "handing over leadership after reconfiguration"
+            );
             ensemble.designated = Some(designated);
             leading.is_retiring = true;
         } else if before.is_some_and(|before| !Ensemble::is_same_leader(my_id, &before, &membership)) {
@@ -385,6 +406,7 @@ impl Replica {
         let present = &ensemble.options.membership;
         if ensemble.reconfig_enabled && activated.version < present.version && !activated.same_members(present) {
             tracing::error!(
+                target: "ensemble",
                 activated = format_args!("{:x}", activated.version),
                 present = format_args!("{:x}", present.version),
                 "ignoring a configuration from the leader that is older than this server's; data was wiped or restored without \

@@ -139,15 +139,18 @@ impl Replica {
         let next_wait = (wait * 2).min(RETRY_MAX);
         ensemble.refusal = Some(Refusal { retry_at: Some(now.instant + wait), next_wait });
         tracing::error!(
+            target: "ensemble",
             leader = following.zab.leader().0, znodes = loss.znodes, last_zxid = %ensemble.log_end,
             folder = names(&ensemble.options.data_folders), missing_at_leader = loss.path,
             "refused to follow the leader: its state does not contain this member's data, which would be lost"
         );
         tracing::error!(
+            target: "ensemble",
             "to keep the data of this member: stop all members, move the data folders of the other members away, and start this \
              member first"
         );
         tracing::error!(
+            target: "ensemble",
             command = discard_command(&ensemble.options.data_folders),
             "to discard the data of this member instead: stop it, run this command, and start it again"
         );

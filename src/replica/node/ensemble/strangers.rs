@@ -73,6 +73,7 @@ impl Leading {
         let is_taken = !self.peer(link).is_some_and(is_configured) && (follows || is_configured(present));
         if is_taken {
             tracing::warn!(
+                target: "ensemble",
                 server = server.0, peer = ?self.peer(link), %present,
                 "a server with the id of a connected member has connected from another address, closing its connection"
             );
@@ -83,7 +84,10 @@ impl Leading {
     /// Logs a warning if the server that has just identified itself is a stranger.
     pub(super) fn tell_stranger(&self, link: LinkId) {
         if let (Some(server), Some(peer)) = (self.zab.stranger(link), self.peer(link)) {
-            tracing::warn!(server = server.0, %peer, "a server that is not in the configuration has connected and will receive all data");
+            tracing::warn!(
+                target: "ensemble",
+                server = server.0, %peer, "a server that is not in the configuration has connected and will receive all data"
+            );
         }
     }
 }
