@@ -4,7 +4,6 @@
 /// Counters and gauges.
 pub(super) const COUNTERS: &[&str] = &[
     "add_dead_watcher_stall_time",
-    "cnxn_closed_without_zk_server_running",
     "dead_watchers_cleared",
     "dead_watchers_queued",
     "insecure_admin_count",
@@ -17,7 +16,11 @@ pub(super) const COUNTERS: &[&str] = &[
     "response_packet_cache_misses",
     "response_packet_get_children_cache_hits",
     "response_packet_get_children_cache_misses",
+    "restore_error_count",
+    "restore_rate_limited_count",
     "skip_learner_request_to_next_processor_count",
+    "snapshot_error_count",
+    "snapshot_rate_limited_count",
     "stale_requests",
     "stale_requests_dropped",
     "throttled_ops",
@@ -36,6 +39,7 @@ pub(super) const SUMMARIES: &[&str] = &[
     "reads_after_write_in_session_queue",
     "reads_issued_from_session_queue",
     "requests_in_session_queue",
+    "restore_time",
     "session_queues_drained",
     "socket_closing_time",
     "time_waiting_empty_pool_in_commit_processor_read_ms",

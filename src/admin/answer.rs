@@ -10,10 +10,11 @@ use std::fmt::{Display, Write};
 use super::absent;
 use super::figures::{Counter, Latency, Measure, Tally};
 use super::java;
+use super::keyed::Keyed;
 use super::status::{ConnectionStatus, Mode, ResponseBytes, Status};
 use super::version::full_version;
 use super::word::Word;
-use crate::ids::SessionId;
+use crate::ids::{ServerId, SessionId};
 use crate::latency::{Histogram, Stage};
 use crate::wire::op::OpCode;
 
@@ -436,6 +437,7 @@ fn mntr(out: &mut String, status: &Status) {
             summary_with_percentiles(out, latency.name(), values);
         }
     }
+    keyed(out, &monitor.keyed);
     for name in absent::COUNTERS {
         put(out, format_args!("zk_{name}\t0\n"));
     }
@@ -451,6 +453,34 @@ fn mntr(out: &mut String, status: &Status) {
     }
     for (name, values) in monitor.operations.iter() {
         microseconds(out, format_args!("op_{name}_latency"), Some(values));
+    }
+}
+
+fn keyed(out: &mut String, keyed: &Keyed) {
+    for (name, namespaces) in [("read", &keyed.reads), ("write", &keyed.writes)] {
+        for (key, bytes) in namespaces.iter() {
+            summary(out, &format!("{key}_{name}_per_namespace"), bytes, 1);
+        }
+    }
+    for (key, sums) in keyed.quotas.iter() {
+        for (name, sum) in [
+            ("count_limit", sums.count_limit),
+            ("bytes_limit", sums.bytes_limit),
+            ("count_usage", sums.count_usage),
+            ("bytes_usage", sums.bytes_usage),
+        ] {
+            put(out, format_args!("zk_{key}_quota_{name}_per_namespace\t{sum}\n"));
+        }
+    }
+    for (key, count) in keyed.quota_errors.iter() {
+        put(out, format_args!("zk_{key}_quota_exceeded_error_per_namespace\t{count}\n"));
+    }
+    for (ServerId(id), learner) in &keyed.learners {
+        summary(out, &format!("{id}_learner_handler_qp_size"), &learner.queue_size, 1);
+        summary_with_percentiles(out, &format!("{id}_learner_handler_qp_time_ms"), &learner.queue_time);
+        if let Some(values) = &learner.ack_latency {
+            summary_with_percentiles(out, &format!("{id}_ack_latency"), values);
+        }
     }
 }
 

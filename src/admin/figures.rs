@@ -4,8 +4,10 @@
 //! recorded in microseconds and reported in milliseconds, as in Apache. Per-operation and per-stage latencies are in
 //! [`crate::latency`].
 
+use std::time::Duration;
+
 pub use crate::latency::Tally;
-use crate::latency::{Histogram, Milestone, Stage, names};
+use crate::latency::{Histogram, Milestone, names};
 
 names! {
     /// Counters, which only increase until `srst` resets them.
@@ -48,8 +50,14 @@ names! {
         UnsuccessfulHandshakes = "unsuccessful_handshake",
         /// Failures that shut down the server.
         UnrecoverableErrors = "unrecoverable_error_count",
-        /// Snapshots that could not be written.
-        SnapshotErrors = "snapshot_error_count",
+        /// Responses for connections that were already closed.
+        StaleReplies = "stale_replies",
+        /// TLS connections closed because the server was not serving.
+        ClosedNotServing = "cnxn_closed_without_zk_server_running",
+        /// Changes of znodes in the batches that this server launched.
+        ChangesQueued = "outstanding_changes_queued",
+        /// Those changes that no longer wait for their commit.
+        ChangesRemoved = "outstanding_changes_removed",
         /// Learners that the leader synchronized by sending the missing records.
         DiffSyncs = "diff_count",
         /// Learners that the leader synchronized by sending a snapshot.
@@ -108,6 +116,20 @@ names! {
         FollowerSyncTime = "follower_sync_time",
         /// Like `FollowerSyncTime`, for an observer.
         ObserverSyncTime = "observer_sync_time",
+        /// Synchronizations by DIFF or TRUNC in progress, at the start and end of each.
+        InflightDiffs = "inflight_diff_count",
+        /// Like `InflightDiffs`, for SNAP.
+        InflightSnaps = "inflight_snap_count",
+        /// Transactions that waited for the launch of one batch.
+        PrepQueueSize = "prep_processor_queue_size",
+        /// Requests that a learner took from its shards in one turn.
+        LearnerQueueSize = "learner_request_processor_queue_size",
+        /// Creating one transaction, microseconds.
+        PrepTime = "prep_process_time",
+        /// Passing one transaction to the log and the learners, microseconds.
+        ProposalTime = "proposal_process_time",
+        /// One transaction's share of a log write and sync, microseconds.
+        SyncProcessTime = "sync_process_time",
     }
 }
 
@@ -126,6 +148,9 @@ impl Measure {
                 | Self::LeaderUnavailableTime
                 | Self::FollowerSyncTime
                 | Self::ObserverSyncTime
+                | Self::PrepTime
+                | Self::ProposalTime
+                | Self::SyncProcessTime
         )
     }
 }
@@ -147,29 +172,32 @@ names! {
         CommitHeard = Milestone::CommitHeard.name(),
         /// See [`Milestone::Applied`].
         Applied = Milestone::Applied.name(),
-        /// [`Stage::Queue`].
+        /// The stage `queue`.
         PrepQueue = "prep_processor_queue_time_ms",
-        /// [`Stage::Sync`].
+        /// One write and sync of the log.
         SyncFlush = "sync_processor_queue_flush_time_ms",
-        /// [`Stage::Publish`].
+        /// The stage `publish`.
         WriteCommitted = "local_write_committed_time_ms",
-        /// [`Stage::Answer`], of reads and writes together.
+        /// The stage `answer`, of reads and writes together.
         ReadFinal = "read_final_proc_time_ms",
         /// The same values as `ReadFinal`.
         WriteFinal = "write_final_proc_time_ms",
+        /// `SyncQueueAndFlush` without `SyncFlush`.
+        SyncQueue = "sync_processor_queue_time_ms",
+        /// From passing a transaction to the log until the replica knows that it is durable.
+        SyncQueueAndFlush = "sync_processor_queue_and_flush_time_ms",
+        /// Handling the events of a turn that closes a session.
+        CloseSessionPrep = "close_session_prep_time",
+        /// A read's wait for earlier writes of its session.
+        ReadCommitProc = "read_commitproc_time_ms",
+        /// The same values as `Update`, on ensemble members.
+        WriteCommitProc = "write_commitproc_time_ms",
+        /// The turn that commits and publishes a write of another server's client.
+        ServerWriteCommitted = "server_write_committed_time_ms",
     }
 }
 
 impl Latency {
-    /// Apache's latency metrics, each with the stage that measures it here.
-    pub const OF_STAGES: [(Self, Stage); 5] = [
-        (Self::PrepQueue, Stage::Queue),
-        (Self::SyncFlush, Stage::Sync),
-        (Self::WriteCommitted, Stage::Publish),
-        (Self::ReadFinal, Stage::Answer),
-        (Self::WriteFinal, Stage::Answer),
-    ];
-
     /// The latency metric of a milestone.
     pub const fn of(milestone: Milestone) -> Self {
         match milestone {
@@ -211,6 +239,23 @@ impl Figures {
     /// Records a measured value (microseconds where it is a time).
     pub fn record(&mut self, measure: Measure, value: u64) {
         self.measures[measure as usize].get_or_insert_default().record(value);
+    }
+
+    /// Records `value` `count` times.
+    pub fn record_n(&mut self, measure: Measure, value: u64, count: u64) {
+        self.measures[measure as usize].get_or_insert_default().record_n(value, count);
+    }
+
+    /// Merges recorded values into a summary.
+    pub fn add_tally(&mut self, measure: Measure, values: &Tally) {
+        self.measures[measure as usize].get_or_insert_default().merge(values);
+    }
+
+    /// Records a latency that `count` requests had.
+    pub fn record_latency(&mut self, latency: Latency, took: Duration, count: u64) {
+        if count > 0 {
+            self.latencies[latency as usize].get_or_insert_default().record_n(took, count);
+        }
     }
 
     /// Merges recorded values into a latency.

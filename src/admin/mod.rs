@@ -2,12 +2,13 @@
 //!
 //! [`answer()`] returns the same text as Apache's server. [`needs`] lists the parts of a [`Status`] that the server
 //! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it
-//! sends the text. Metrics of components that this server lacks are zero. Metrics that it does not measure are omitted.
+//! sends the text. Metrics of components that this server lacks are zero.
 
 mod absent;
 mod answer;
 pub mod figures;
 mod java;
+pub mod keyed;
 pub mod status;
 pub mod version;
 pub mod word;

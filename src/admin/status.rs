@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::figures::{Figures, Tally};
+use super::keyed::Keyed;
 use crate::ids::{SessionId, Zxid};
 use crate::latency::{Operations, Stages};
 use crate::time::WallTime;
@@ -171,7 +172,7 @@ pub struct EnsembleStatus {
     pub observer_master: Option<i64>,
     /// Elections begun since the server started.
     pub elections: u64,
-    /// Transactions committed under the present leader.
+    /// Transactions committed under the present leader, without reconfigurations.
     pub commits: u64,
     /// The sessions known to a learner, with their timeouts in milliseconds.
     pub global_sessions: BTreeMap<SessionId, i32>,
@@ -264,6 +265,8 @@ pub struct SessionStatus {
 pub struct MonitorStatus {
     /// Counters, summaries and latencies, merged across threads.
     pub figures: Figures,
+    /// Metrics per namespace and per learner.
+    pub keyed: Keyed,
     /// Latencies by operation, merged across threads.
     pub operations: Operations,
     /// Latencies by stage, merged across threads.

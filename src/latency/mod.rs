@@ -45,11 +45,13 @@
 
 mod histogram;
 mod names;
+mod namespaces;
 mod operations;
 mod stages;
 mod table;
 
 pub use histogram::{Histogram, LATENCY_US_MAX, Tally};
 pub(crate) use names::names;
+pub use namespaces::{NAMESPACES_MAX, Namespaces};
 pub use operations::{Kind, Operations};
 pub use stages::{Milestone, Milestones, Stage, Stages};

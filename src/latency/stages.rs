@@ -66,7 +66,7 @@ named! {
     Milestone {
         /// A follower has received the proposal.
         Proposed = "proposal_latency",
-        /// The leader's own log has it.
+        /// The log of this leader or follower has it.
         Acknowledged = "proposal_ack_creation_latency",
         /// The leader knows that a quorum has it.
         Committed = "quorum_ack_latency",

@@ -60,6 +60,7 @@ use self::prep::{FailedMulti, Prep, SessionState};
 use self::quota::Exceeded;
 pub use self::reconfig::{CONFIG_PATH, QuorumView};
 use crate::ids::{SessionId, Zxid};
+use crate::latency::Namespaces;
 use crate::quorum::Membership;
 use crate::session::{Owner, SessionError, Sessions, negotiate};
 use crate::time::{Instant, WallTime};
@@ -229,6 +230,7 @@ pub struct Pipeline {
     /// The last assigned zxid. Never below the tree's zxid.
     zxid: Zxid,
     exceeded: Vec<Exceeded>,
+    quota_errors: Namespaces<u64>,
     /// `None` for a standalone server.
     ensemble: Option<Ensemble>,
     /// Sessions of this server only.
@@ -262,6 +264,7 @@ impl Pipeline {
             sessions,
             zxid: last,
             exceeded: Vec::new(),
+            quota_errors: Namespaces::default(),
             ensemble: None,
             // This table never assigns ids: local and global sessions share one id sequence.
             local: Sessions::new(tick_ms, SessionId::NONE),
@@ -319,6 +322,16 @@ impl Pipeline {
     /// The sessions, to touch them and to let them expire.
     pub const fn sessions_mut(&mut self) -> &mut Sessions {
         &mut self.sessions
+    }
+
+    /// The number of requests that a hard quota rejected.
+    pub const fn quota_errors(&self) -> &Namespaces<u64> {
+        &self.quota_errors
+    }
+
+    /// Resets [`Self::quota_errors`].
+    pub fn reset_quota_errors(&mut self) {
+        self.quota_errors = Namespaces::default();
     }
 
     /// The quotas that writes have exceeded since the last call, for the operator's log.
@@ -682,6 +695,13 @@ impl Pipeline {
     }
 
     fn note(&mut self, exceeded: Vec<Exceeded>) {
+        // A hard quota ends the request, so it can only be the last entry.
+        let Some(last) = exceeded.last() else { return };
+        if last.is_hard
+            && let Some(count) = self.quota_errors.of_path(last.subject.as_bytes())
+        {
+            *count += 1;
+        }
         let room = EXCEEDED_MAX - self.exceeded.len();
         self.exceeded.extend(exceeded.into_iter().take(room));
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::latency::{Milestones, Stages};
+use crate::latency::{Milestones, Namespaces, Stages, Tally};
 use crate::session::Owner;
 use crate::time::Instant;
 use crate::tree::Version;
@@ -277,10 +277,46 @@ pub struct ReplicaReport {
     pub stages: Stages,
     /// How long transactions took to reach each milestone, in the same period.
     pub milestones: Milestones,
+    /// Queue lengths in the same period.
+    pub queues: QueueReport,
+    /// Requests that a hard quota rejected in the same period.
+    pub quota_errors: Namespaces<u64>,
+    /// Sessions with an owner that have ended since the server started.
+    pub ended_count: u64,
+    /// Reconfigurations that this server committed in its last term as leader.
+    pub reconfigurations: u64,
     /// Digest samples, oldest first: zxid and tree digest.
     pub digests: Vec<(Zxid, u64)>,
     /// The ensemble status, or `None` on a standalone server.
     pub ensemble: Option<EnsembleReport>,
+}
+
+/// The lengths of the replica's queues.
+#[derive(Clone, Debug, Default)]
+pub struct QueueReport {
+    /// Transactions in each batch that this server created.
+    pub batched: Tally,
+    /// Changes of znodes in those batches.
+    pub changes: u64,
+    /// How many of those changes wait for their commit.
+    pub changes_in_flight: u64,
+    /// Requests that a learner took from its shards in each turn.
+    pub forwarded: Tally,
+    /// Synchronizations by DIFF or TRUNC in progress, at the start and end of each.
+    pub diffs: Tally,
+    /// Like `diffs`, for SNAP.
+    pub snapshots: Tally,
+}
+
+/// Running totals. The caller has the clock, and compares them to find out what a turn's time was spent on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WorkDone {
+    /// [`ReplicaReport::txn_count`].
+    pub transactions: u64,
+    /// [`ReplicaReport::ended_count`].
+    pub ended_sessions: u64,
+    /// [`EnsembleReport::commits`].
+    pub commits: u64,
 }
 
 /// A member's ensemble status, for four-letter commands.

@@ -7,6 +7,7 @@
 //! | `shard/` | one executor's share of the clients |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `replica_shell` | the executor that runs the replica |
+//! | `meters/` | metrics of the write path, on the replica's executor |
 //! | `peers/` | the other servers of the ensemble, on the replica's executor |
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `backlog` | buffers a stream for a slow receiver |
@@ -20,6 +21,7 @@ mod disk_watch;
 pub mod embedded;
 mod learner_stream;
 mod log_thread;
+mod meters;
 pub mod node;
 pub mod options;
 mod peers;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_lite::future::zip;
 use thiserror::Error;
 
+use crate::admin::Word;
 use crate::ids::Zxid;
 use crate::pipeline::{Pipeline, TXN_OVERHEAD_BYTES};
 use crate::replica::{LOG_ROOM_BESIDES_BYTES, Now, Replica};
@@ -159,7 +160,12 @@ impl Server {
         let mut folder = storage_folder::open(&options)?;
         let begun = clock::now();
         let recovered = storage_folder::recover(&mut folder, &options)?;
-        let recovery = Recovery { took: clock::now().since(begun), transactions: recovered.transactions };
+        let recovery = Recovery {
+            took: clock::now().since(begun),
+            snapshot_took: recovered.snapshot_took,
+            log_took: recovered.log_took,
+            transactions: recovered.transactions,
+        };
         let (doors, [address, secure_address]) = open_doors(&options)?;
         let (to_doorman, doorman_inbox) = inbox::channel(DOORMAN_INBOX_MAX);
         let mut config_store = None;
@@ -264,6 +270,7 @@ impl Server {
             ensemble,
             disk_watch,
             sync_warning,
+            is_monitored: options.shard.words.allows(Word::Mntr),
         };
         // If the first shard and the replica share a core, they also share an executor. Their messages then need no
         // thread wake-up.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::admin::figures::{Counter, Figures, Measure};
 use crate::ids::{ServerId, Zxid};
-use crate::latency::{Stage, Stages};
+use crate::latency::{Stage, Stages, Tally};
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{HostPort, Membership};
 use crate::replica::event::Reloaded;
@@ -29,6 +29,7 @@ use crate::tree::Version;
 use super::acceptor::ClientPlaces;
 use super::disk_watch::{DiskWatch, HangWatch};
 use super::log_thread::{LogCommand, LogMessage};
+use super::meters::Meters;
 use super::options::PeerOptions;
 use super::peers::Peers;
 use super::shard::{SharedCounts, ToReplicaInbox, ToShardInbox};
@@ -52,11 +53,15 @@ pub(super) struct Wiring {
     /// Detects log operations that hang for longer than `sync_warning`.
     pub(super) disk_watch: Arc<DiskWatch>,
     pub(super) sync_warning: Duration,
+    /// Whether `mntr` is allowed.
+    pub(super) is_monitored: bool,
 }
 
 /// Startup metrics.
 pub(super) struct Recovery {
     pub(super) took: Duration,
+    pub(super) snapshot_took: Duration,
+    pub(super) log_took: Duration,
     /// Replayed from the log.
     pub(super) transactions: u64,
 }
@@ -76,8 +81,18 @@ const MEMBER_TICK: Duration = Duration::from_millis(50);
 
 /// Runs the replica until the server stops or the log fails.
 pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox>, wiring: Wiring) {
-    let Wiring { shards, log, tick: pace, drain_timeout, recovery, ensemble, shared, disk_watch, sync_warning } =
-        wiring;
+    let Wiring {
+        shards,
+        log,
+        tick: pace,
+        drain_timeout,
+        recovery,
+        ensemble,
+        shared,
+        disk_watch,
+        sync_warning,
+        is_monitored,
+    } = wiring;
     let mut hangs = HangWatch::new(sync_warning);
     let memory = Memory::find();
     let tick = if ensemble.is_some() { pace.min(MEMBER_TICK) } else { pace };
@@ -88,7 +103,8 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
     });
     let started = clock::now();
     let watch = Stopwatch::new(&recovery, replica.published_version().zxid(), started);
-    let mut hands = Hands { shards, to_wake: Vec::new(), log, watch, peers, doors, shared, lease: Instant(0) };
+    let meters = is_monitored.then(Meters::default);
+    let mut hands = Hands { shards, to_wake: Vec::new(), log, watch, meters, peers, doors, shared, lease: Instant(0) };
     let mut messages = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut next_tick = started + tick;
     let mut next_log_tick = started + pace;
@@ -102,6 +118,9 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
     loop {
         let due = replica.next_timer().map_or(next_tick, |timer| timer.min(next_tick));
         let done = clock::now();
+        if let Some(meters) = &mut hands.meters {
+            meters.end_turn(&replica, hands.peers.as_ref(), woken, done);
+        }
         // A shard on this executor runs in the same task. It and the log may keep that task busy without a pause.
         let gave_way = shift.worked(done.since(woken)).await;
         let wait = due.since(done);
@@ -179,7 +198,9 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
                 let _ = hands.log.try_send(LogCommand::Tick);
             }
         }
-        replica.settle(Now { instant: clock::now(), wall: clock::wall() });
+        let handled = clock::now();
+        hands.measure(|meters| meters.handled(handled));
+        replica.settle(Now { instant: handled, wall: clock::wall() });
         if let Some(peers) = &hands.peers {
             peers.pause_between_reads(replica.read_pause());
         }
@@ -202,6 +223,7 @@ struct Hands {
     to_wake: Vec<usize>,
     log: Sender<LogCommand>,
     watch: Stopwatch,
+    meters: Option<Meters>,
     peers: Option<Peers>,
     doors: Option<Doors>,
     shared: Arc<SharedCounts>,
@@ -246,6 +268,7 @@ impl Hands {
             // Send errors are ignored: a receiver that has exited stops the server itself.
             match action {
                 Action::Append(batch) => {
+                    self.measure(|meters| meters.appended(&batch));
                     let _ = self.log.send(LogCommand::Append(batch)).await;
                 }
                 Action::Snapshot { version, sessions } => {
@@ -261,16 +284,23 @@ impl Hands {
                                 gathered.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);
                             if ask.question == Question::ResetStats {
                                 self.watch.reset(expired, mismatches);
+                                self.measure(Meters::reset);
                             }
                             let gathered = Arc::make_mut(gathered);
                             gathered.parts.push(Part(Arc::new(self.watch.figures(expired, mismatches))));
                             gathered.replica.stages.merge(&self.watch.stages);
+                            if ask.question == Question::Stats {
+                                self.measure(|meters| gathered.parts.extend(meters.parts()));
+                            }
                         }
                         ToShard::Published(published) => {
                             if let Some(segment) = published.segments.last() {
                                 self.announce(&segment.version);
                             }
                             is_urgent = published.answers(shard);
+                            if shard + 1 == self.shards.len() {
+                                self.measure(|meters| meters.published(published));
+                            }
                         }
                         ToShard::Standing(standing, version) => {
                             if shard == 0 {
@@ -292,10 +322,12 @@ impl Hands {
                     let _ = self.log.send(LogCommand::SaveEpochs(change)).await;
                 }
                 Action::Truncate(to) => {
+                    self.measure(Meters::log_replaced);
                     self.watch.snapshot_begun = None;
                     let _ = self.log.send(LogCommand::Truncate { to }).await;
                 }
                 Action::Install { version, sessions, is_foreign } => {
+                    self.measure(Meters::log_replaced);
                     self.watch.snapshot_begun = None;
                     let log_id = process::random();
                     let _ = self.log.send(LogCommand::Install { version, sessions, log_id, is_foreign }).await;
@@ -324,6 +356,12 @@ impl Hands {
         }
         // Wake these shards after those with waiting clients.
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
+    }
+
+    fn measure(&mut self, record: impl FnOnce(&mut Meters)) {
+        if let Some(meters) = &mut self.meters {
+            record(meters);
+        }
     }
 
     /// Lets the shards answer clients until `until`. The grant is ordered after all earlier messages to them.
@@ -389,6 +427,7 @@ impl Hands {
         match message {
             LogMessage::Durable { through, took, is_slow } => {
                 self.watch.wrote(through, took, is_slow);
+                self.measure(|meters| meters.durable(through, took, now.instant));
                 Event::LogDurable(through)
             }
             LogMessage::Room { admit_through, full } => Event::LogRoom { admit_through, full },
@@ -426,32 +465,19 @@ struct Stopwatch {
     unavailable_since: Option<Instant>,
     /// When the leader was elected, until this server serves clients under it.
     elected_at: Option<Instant>,
+    /// Election times that wait until the role is known, because observers do not report them.
+    elections: Tally,
     /// The last transaction that is durable.
     durable: Zxid,
 }
 
 impl Stopwatch {
     fn new(recovery: &Recovery, durable: Zxid, now: Instant) -> Self {
-        let counters = [
-            Counter::StaleSessionsExpired,
-            Counter::UnrecoverableErrors,
-            Counter::DigestMismatches,
-            Counter::SlowSyncs,
-        ];
-        let measures = [
-            Measure::SyncTime,
-            Measure::SyncBatchSize,
-            Measure::StartupTxnsLoaded,
-            Measure::SnapshotTime,
-            Measure::ElectionTime,
-            Measure::UnavailableTime,
-            Measure::LeaderUnavailableTime,
-            Measure::FollowerSyncTime,
-            Measure::ObserverSyncTime,
-        ];
-        let mut figures = Figures::of(&counters, &measures, &[]);
+        let mut figures = Figures::default();
+        figures.record(Measure::StartupSnapshotLoadTime, recovery.snapshot_took.as_micros() as u64);
         figures.record(Measure::DbInitTime, recovery.took.as_micros() as u64);
         if recovery.transactions > 0 {
+            figures.record(Measure::StartupTxnsLoadTime, recovery.log_took.as_micros() as u64);
             figures.record(Measure::StartupTxnsLoaded, recovery.transactions);
         }
         Self {
@@ -463,6 +489,7 @@ impl Stopwatch {
             electing_since: Some(now),
             unavailable_since: Some(now),
             elected_at: None,
+            elections: Tally::default(),
             durable,
         }
     }
@@ -471,7 +498,7 @@ impl Stopwatch {
     fn elected(&mut self, now: Instant) {
         self.elected_at = Some(now);
         if let Some(since) = self.electing_since.take() {
-            self.figures.record(Measure::ElectionTime, now.since(since).as_micros() as u64);
+            self.elections.record(now.since(since).as_micros() as u64);
         }
     }
 
@@ -484,6 +511,10 @@ impl Stopwatch {
                 self.unavailable_since.get_or_insert(now);
             }
             Standing::Leading | Standing::Following | Standing::Observing => {
+                let elections = std::mem::take(&mut self.elections);
+                if standing != Standing::Observing {
+                    self.figures.add_tally(Measure::ElectionTime, &elections);
+                }
                 let elected_at = self.elected_at.take();
                 if let Some(since) = self.unavailable_since.take() {
                     let passed = |since: Instant| now.since(since).as_micros() as u64;

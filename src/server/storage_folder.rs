@@ -40,6 +40,9 @@ pub(super) struct Recovered {
     pub(super) transactions: u64,
     /// Size of the loaded snapshot in bytes.
     pub(super) snapshot_len: u64,
+    /// The time until the snapshot was read, and the rest of the recovery time.
+    pub(super) snapshot_took: Duration,
+    pub(super) log_took: Duration,
 }
 
 /// Opens and locks the folder.
@@ -85,8 +88,14 @@ pub(super) fn how_to_recover(options: &Options) -> recovery::Options {
 pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovered, StorageError> {
     let start = clock::now();
     let mut reporter = Reporter::new();
-    let recovered =
-        recovery::recover(&mut *folder.disk, &how_to_recover(options), &mut |progress| reporter.tell(progress))?;
+    let mut snapshot_read = start;
+    let recovered = recovery::recover(&mut *folder.disk, &how_to_recover(options), &mut |progress| {
+        if matches!(progress, Progress::Snapshot { .. }) {
+            snapshot_read = clock::now();
+        }
+        reporter.tell(progress);
+    })?;
+    let (snapshot_took, log_took) = (snapshot_read.since(start), clock::now().since(snapshot_read));
     for damage in &recovered.passed_over {
         tracing::error!(
             target: "storage",
@@ -134,6 +143,8 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         history: recovered.history,
         transactions: recovered.transactions,
         snapshot_len: recovered.snapshot_len,
+        snapshot_took,
+        log_took,
     })
 }
 

@@ -105,6 +105,8 @@ pub struct Change {
     pub acl: Arc<AclEntry>,
     /// The watches to trigger.
     pub tables: Tables,
+    /// Bytes of data that a create or setData wrote, for metrics. Otherwise 0.
+    pub data_len: u32,
 }
 
 /// The single writer of the tree. Owns its newest state, the head.
@@ -371,8 +373,11 @@ impl Tree {
         }
         self.count_usage(&path, 1, stat.data_length.into());
 
-        self.tell(changes, EventType::NodeCreated, path, zxid, acl, Tables::Data);
-        self.tell(changes, EventType::NodeChildrenChanged, parent_path, zxid, parent_acl, Tables::Child);
+        changes.push(Change {
+            data_len: stat.data_length.unsigned_abs(),
+            ..self.change(EventType::NodeCreated, path, zxid, acl, Tables::Data)
+        });
+        changes.push(self.change(EventType::NodeChildrenChanged, parent_path, zxid, parent_acl, Tables::Child));
         Ok(stat)
     }
 
@@ -405,8 +410,8 @@ impl Tree {
         self.count_usage(&path, -1, -(bytes as i64));
 
         let event = EventType::NodeDeleted;
-        changes.push(Change { event, path, zxid, acl: acl_entry, tables: Tables::DataThenChild });
-        self.tell(changes, EventType::NodeChildrenChanged, parent_path, zxid, parent_acl, Tables::Child);
+        changes.push(Change { event, path, zxid, acl: acl_entry, tables: Tables::DataThenChild, data_len: 0 });
+        changes.push(self.change(EventType::NodeChildrenChanged, parent_path, zxid, parent_acl, Tables::Child));
         Ok(())
     }
 
@@ -433,7 +438,10 @@ impl Tree {
         let usages = (Usage::of_znode(bytes_before), Usage::of_znode(stat.data_length as usize));
         self.subtrees.replace(self.head.seed, &path, usages.0, usages.1);
         self.count_usage(&path, 0, i64::from(stat.data_length) - bytes_before as i64);
-        self.tell(changes, EventType::NodeDataChanged, path, zxid, acl, Tables::Data);
+        changes.push(Change {
+            data_len: stat.data_length.unsigned_abs(),
+            ..self.change(EventType::NodeDataChanged, path, zxid, acl, Tables::Data)
+        });
         Ok(stat)
     }
 
@@ -615,16 +623,8 @@ impl Tree {
         self.acls.purge(&mut head.acls);
     }
 
-    fn tell(
-        &self,
-        changes: &mut Vec<Change>,
-        event: EventType,
-        path: SharedStr,
-        zxid: Zxid,
-        acl: AclId,
-        tables: Tables,
-    ) {
-        changes.push(Change { event, path, zxid, acl: Arc::clone(self.head.acl(acl)), tables });
+    fn change(&self, event: EventType, path: SharedStr, zxid: Zxid, acl: AclId, tables: Tables) -> Change {
+        Change { event, path, zxid, acl: Arc::clone(self.head.acl(acl)), tables, data_len: 0 }
     }
 }
 

@@ -108,6 +108,7 @@ fn status() -> Status {
         watches: BTreeMap::from([(SESSION, paths(&["/e1", "/e2", "/none"])), (SessionId(0x2), paths(&["/e1"]))]),
         monitor: MonitorStatus {
             figures,
+            keyed: Keyed::default(),
             operations,
             stages,
             ephemerals: 2,
@@ -295,43 +296,14 @@ fn mntr_uses_apaches_names_only() {
     assert!(strangers.is_empty(), "{strangers:?}");
 }
 
-/// What `mntr` lacks of Apache's names: each of these would have to be measured here, and is not.
 #[test]
-fn mntr_lacks_few_of_apaches_names() {
+fn mntr_has_all_of_apaches_names() {
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
     let text = answer(Word::Mntr, &status);
     let told: BTreeSet<_> = text.lines().filter_map(|line| line.split('\t').next()).collect();
-    // Of a summary one of its lines is enough.
-    let is_repeated = |key: &str| {
-        ["min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_"].iter().any(|one| key.starts_with(one))
-    };
-    let missing: Vec<_> = APACHES
-        .lines()
-        .filter(|key| !told.contains(key))
-        .filter_map(|key| key.strip_prefix("zk_").filter(|key| !is_repeated(key)))
-        .collect();
-    assert_eq!(
-        missing,
-        [
-            "avg_close_session_prep_time",
-            "avg_inflight_diff_count",
-            "avg_inflight_snap_count",
-            "avg_learner_request_processor_queue_size",
-            "avg_prep_process_time",
-            "avg_prep_processor_queue_size",
-            "avg_proposal_process_time",
-            "avg_read_commitproc_time_ms",
-            "avg_server_write_committed_time_ms",
-            "avg_sync_process_time",
-            "avg_sync_processor_queue_and_flush_time_ms",
-            "avg_sync_processor_queue_time_ms",
-            "avg_write_commitproc_time_ms",
-            "outstanding_changes_queued",
-            "outstanding_changes_removed",
-            "stale_replies",
-        ]
-    );
+    let missing: Vec<_> = APACHES.lines().filter(|key| !told.contains(key)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
 }
 
 /// Lines of a Debian server (3.8.0) that leads an ensemble, follows in it, or observes.

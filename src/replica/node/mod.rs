@@ -19,7 +19,7 @@ use super::message::{
 use super::snapshots::SnapshotTrigger;
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::{Done, Pipeline, Reopened, Request, Sink};
-use crate::time::Instant;
+use crate::time::{Instant, WallTime};
 use crate::tree::Version;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
@@ -79,6 +79,10 @@ pub struct Replica {
     /// On a leader: creation times of records that are not yet durable locally, per batch. A quorum may commit them
     /// first.
     unlogged: VecDeque<(Zxid, Moments)>,
+    /// The same on a follower: the last zxid, creation time and length of each run of records with equal times.
+    unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
+    /// On a learner: requests taken from the shards in this turn.
+    forwarded: u64,
     /// A snapshot that waits for the log to be durable through its version.
     snapshot_waiting: Option<(Version, SessionList)>,
     /// The newest zxid that clients may know of.
@@ -127,6 +131,8 @@ impl Replica {
             in_flight: VecDeque::new(),
             gathering: Gathering::default(),
             unlogged: VecDeque::new(),
+            unacknowledged: VecDeque::new(),
+            forwarded: 0,
             snapshot_waiting: None,
             ensemble: None,
             published: version.zxid(),
@@ -211,6 +217,7 @@ impl Replica {
         self.keep_log();
         self.flush_links();
         self.flush_learner(now);
+        self.measure_forwarded();
     }
 
     /// The deadline for the next tick, in addition to the periodic ones.

@@ -250,6 +250,7 @@ impl Replica {
     /// Closes an ended session's connection after its pending responses. A learner closes its own connections when it
     /// applies the transaction. Skips `answered`, which already has its last response.
     pub(super) fn close_ended(&mut self, owner: Option<Owner>, answered: Option<ConnectionId>) {
+        self.stats.ended_count += u64::from(owner.is_some());
         let connection = owner.filter(|owner| owner.as_learner().is_none()).map(ConnectionId::of);
         if let Some(connection) = connection.filter(|connection| Some(*connection) != answered) {
             self.open.reply(connection, ReplyKind::Close);

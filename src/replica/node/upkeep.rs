@@ -88,6 +88,8 @@ impl Replica {
         report.outstanding =
             self.in_flight.iter().map(|batch| batch.segments.len() as u64).sum::<u64>() + self.open.records;
         report.ensemble = self.ensemble_report();
+        report.queues.changes_in_flight = self.changes_in_flight();
+        report.quota_errors = self.pipeline.quota_errors().clone();
         report.session_count = self.pipeline.sessions().len() as u64;
         report.digests = self.pipeline.tree().digest_history().map(|sample| (sample.zxid, sample.digest)).collect();
         if question == Question::Sessions {

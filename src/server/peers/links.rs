@@ -18,7 +18,7 @@ use super::PeerOptions;
 use super::address::{self, Bind};
 use super::budget::{self, Queue};
 use super::events::{Events, Signal};
-use super::outbox::Outbox;
+use super::outbox::{Outbox, SendQueue};
 use super::view::View;
 use crate::replica::event::LinkId;
 use crate::replica::{Event, LearnerRank};
@@ -229,6 +229,10 @@ impl Links {
             self.ending.borrow_mut().push(link.outbox);
             self.events.forget_links(|link| link == id);
         }
+    }
+
+    pub(super) fn send_queue(&self, id: LinkId) -> Option<SendQueue> {
+        self.links.borrow().get(&id).map(|link| link.outbox.send_queue())
     }
 
     /// Sends the queued packets.

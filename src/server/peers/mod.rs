@@ -34,6 +34,7 @@ use std::thread;
 use std::time::Duration;
 
 pub(super) use events::Signal;
+pub(super) use outbox::SendQueue;
 
 use super::learner_stream::LearnerStreams;
 use super::options::PeerOptions;
@@ -165,6 +166,11 @@ impl Peers {
     /// [`Action::HangUp`](crate::replica::Action::HangUp).
     pub(super) fn hang_up(&self, dial: DialId) {
         self.leader.hang_up(dial);
+    }
+
+    /// The state of a learner's send queue, if its link is open.
+    pub(super) fn send_queue(&self, link: LinkId) -> Option<SendQueue> {
+        self.links.send_queue(link)
     }
 
     /// Sends the packets queued in this turn.

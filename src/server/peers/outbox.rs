@@ -47,6 +47,7 @@ pub(super) struct Outbox {
     stream: Rc<Stream>,
     queue: RefCell<VecDeque<Item>>,
     queue_bytes: Cell<usize>,
+    pushed_bytes: Cell<u64>,
     queue_bytes_max: usize,
     /// A writer task is running and will also send later items.
     is_writing: Cell<bool>,
@@ -55,6 +56,16 @@ pub(super) struct Outbox {
     is_cut: Cell<bool>,
     ended: Signal,
     on_progress: RefCell<Option<Box<dyn Fn()>>>,
+}
+
+/// The state of an outbox, for metrics.
+pub(in crate::server) struct SendQueue {
+    /// Entries that wait. The packets of one turn are one entry.
+    pub(in crate::server) len: usize,
+    /// Bytes of all packets ever queued.
+    pub(in crate::server) pushed_bytes: u64,
+    /// How many of those bytes have left the queue.
+    pub(in crate::server) sent_bytes: u64,
 }
 
 /// The queue is too long.
@@ -67,6 +78,7 @@ impl Outbox {
             stream,
             queue: RefCell::default(),
             queue_bytes: Cell::new(0),
+            pushed_bytes: Cell::new(0),
             queue_bytes_max,
             is_writing: Cell::new(false),
             is_ending: Cell::new(false),
@@ -92,6 +104,7 @@ impl Outbox {
             return Err(Overflow);
         }
         self.queue_bytes.set(queued);
+        self.pushed_bytes.set(self.pushed_bytes.get() + bytes.len() as u64);
         self.queue.borrow_mut().push_back(Item::Bytes(bytes));
         Ok(())
     }
@@ -99,6 +112,11 @@ impl Outbox {
     /// Bytes of packets that the kernel has not taken.
     pub(super) fn queue_bytes(&self) -> usize {
         self.queue_bytes.get()
+    }
+
+    pub(super) fn send_queue(&self) -> SendQueue {
+        let pushed_bytes = self.pushed_bytes.get();
+        SendQueue { len: self.queue.borrow().len(), pushed_bytes, sent_bytes: pushed_bytes - self.queue_bytes() as u64 }
     }
 
     /// Queues a stream. If it fails, the connection is closed.

@@ -23,6 +23,7 @@ impl State {
             return Flow::Close;
         };
         if !serves {
+            self.stats.figures.add(Counter::ClosedNotServing, u64::from(connection.tls.is_some()));
             tracing::debug!(
                 target: "client",
                 peer = %connection.peer, standing = ?self.standing, "not serving clients, closing connection"

@@ -15,11 +15,13 @@
 mod ahead;
 mod askers;
 mod connection;
+mod derived;
 mod handshake;
 mod handshakes;
 mod identities;
 mod lease;
 mod publish;
+mod read_meter;
 mod received;
 mod request;
 mod rounds;
@@ -39,6 +41,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use crate::admin::Word;
 use crate::admin::figures::Counter;
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::pipeline::auth;
@@ -218,6 +221,8 @@ struct State {
     /// Connections that are paused until fewer requests wait for the disk.
     waiting_for_room: Vec<ConnectionId>,
     stats: ShardStats,
+    /// Whether `mntr` is allowed.
+    is_monitored: bool,
     /// Connections that wait for four-letter commands.
     askers: Askers,
     /// The shard's own inbox, for helper threads.
@@ -517,6 +522,7 @@ impl State {
             load: Rc::new(Load::new(options.held_bytes_max, 1, Arc::default())),
             waiting_for_room: Vec::new(),
             stats: ShardStats::default(),
+            is_monitored: options.words.allows(Word::Mntr),
             askers: Askers::default(),
             inbox,
             is_stopping: false,

@@ -142,6 +142,7 @@ impl State {
                 // `closeSession`.
                 let connection = self.connections.get_mut(id.slot).filter(|connection| connection.id == id);
                 let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else {
+                    self.stats.figures.add(Counter::StaleReplies, 1);
                     return;
                 };
                 let Some(Queued::Write { xid, op, received, .. }) = connection.dequeue() else {
@@ -182,6 +183,9 @@ impl State {
             // The next flush closes the connection, so skip this read.
             Some(Queued::Read { .. }) if is_over => true,
             Some(Queued::Read { xid, op, body, received }) => {
+                if self.is_monitored {
+                    self.stats.reads.waited(now.since(received));
+                }
                 self.answer_read(options, slot, RequestHeader { xid, op }, &body, received, now);
                 true
             }

@@ -267,7 +267,10 @@ impl State {
         };
         let (watches, out) = (&mut self.watches, &mut connection.out);
         let start = out.len();
-        read::answer(&self.version, &options.auth, watches, &asker, header.xid, header.op, body, out);
+        let err = read::answer(&self.version, &options.auth, watches, &asker, header.xid, header.op, body, out);
+        if self.is_monitored && err == ErrorCode::OK {
+            self.stats.reads.answered(header.op, body, &out[start..]);
+        }
         let len = out.len() - start;
         self.turn.bytes += len;
         self.stats.answered(len);

@@ -9,16 +9,17 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use crate::admin::figures::{Counter, Figures, Latency, Measure};
+use crate::admin::figures::{Counter, Figures};
+use crate::admin::keyed::{self, Keyed};
 use crate::admin::status::{
     ConnectionSession, ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, MonitorStatus,
     ResponseBytes, ServerStatus, SessionStatus, Status,
 };
 use crate::admin::{self, Word};
 use crate::ids::{ServerId, SessionId, Zxid};
-use crate::latency::{Histogram, Kind, Milestone, Operations, Stages};
+use crate::latency::{Operations, Stages};
 use crate::replica::message::{
-    Ask, ConnectionId, EnsembleReport, Gathered, Part, Question, ReplicaReport, ShardItem, Standing, SyncCounts,
+    Ask, ConnectionId, EnsembleReport, Gathered, Part, Question, ReplicaReport, ShardItem, Standing,
 };
 use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::{clock, limits, process};
@@ -27,11 +28,13 @@ use crate::time::{Instant, WallTime};
 use crate::tree::Version;
 
 use super::connection::{Connection, Queued, Stage};
-use super::{Shard, SharedCounts, State, ToShardInbox};
+use super::read_meter::ReadMeter;
+use super::{Shard, SharedCounts, State, ToShardInbox, derived};
 
 /// A shard's metrics since startup or the last `srst`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ShardStats {
+    pub(super) reads: ReadMeter,
     pub(super) figures: Figures,
     pub(super) operations: Operations,
     pub(super) stages: Stages,
@@ -39,42 +42,6 @@ pub(super) struct ShardStats {
     pub(super) packets_sent: u64,
     pub(super) auth_failed: u64,
     pub(super) response_bytes: Option<ResponseBytes>,
-}
-
-impl Default for ShardStats {
-    fn default() -> Self {
-        let counters = [
-            Counter::BytesReceived,
-            Counter::ResponseBytes,
-            Counter::WatchBytes,
-            Counter::ConnectionRequests,
-            Counter::ConnectionsRejected,
-            Counter::ConnectionsDropped,
-            Counter::ConnectionsRevalidated,
-            Counter::TlsHandshakesExceeded,
-            Counter::UnsuccessfulHandshakes,
-            Counter::EnsembleNamed,
-            Counter::OtherEnsembleNamed,
-            Counter::EnsembleNotCompared,
-            Counter::SessionlessConnectionsExpired,
-            Counter::LargeRequestsRejected,
-        ];
-        let measures = [
-            Measure::NodeCreatedWatches,
-            Measure::NodeDeletedWatches,
-            Measure::NodeChangedWatches,
-            Measure::NodeChildrenWatches,
-        ];
-        Self {
-            figures: Figures::of(&counters, &measures, &[]),
-            operations: Operations::default(),
-            stages: Stages::default(),
-            packets_received: 0,
-            packets_sent: 0,
-            auth_failed: 0,
-            response_bytes: None,
-        }
-    }
 }
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
@@ -372,11 +339,22 @@ impl Answer {
         let mut stats = ShardStats::default();
         for part in &gathered.parts {
             if let Some(figures) = part.0.downcast_ref::<Figures>() {
-                stats.figures.merge(figures);
+                if word == Word::Mntr {
+                    stats.figures.merge(figures);
+                }
+                continue;
+            }
+            if let Some(keyed) = part.0.downcast_ref::<Keyed>() {
+                if word == Word::Mntr {
+                    status.monitor.keyed.clone_from(keyed);
+                }
                 continue;
             }
             let part = part.0.downcast_ref::<ShardPart>().expect("a part is a shard's, or the replica's figures");
-            stats.figures.merge(&part.stats.figures);
+            if word == Word::Mntr {
+                stats.figures.merge(&part.stats.figures);
+                stats.reads.merge(&part.stats.reads);
+            }
             stats.operations.merge(&part.stats.operations);
             stats.stages.merge(&part.stats.stages);
             stats.packets_received += part.stats.packets_received;
@@ -397,21 +375,11 @@ impl Answer {
         stats.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
         if word == Word::Mntr {
             stats.stages.merge(&gathered.replica.stages);
-            stats.figures.add_latency(Latency::Read, &stats.operations.of_kind(Kind::Read));
-            stats.figures.add_latency(Latency::Update, &stats.operations.of_kind(Kind::Update));
-            // Include empty milestones: a standalone server reports them with a count of 0, as Apache does.
-            let nothing = Histogram::default();
-            for &milestone in Milestone::ALL {
-                let values = gathered.replica.milestones.get(milestone).unwrap_or(&nothing);
-                stats.figures.add_latency(Latency::of(milestone), values);
-            }
-            for (latency, stage) in Latency::OF_STAGES {
-                stats.figures.add_latency(latency, stats.stages.get(stage).unwrap_or(&nothing));
-            }
-            stats.figures.add(Counter::Prepared, status.server.latency.count);
-            stats.figures.add(Counter::SyncProcessorQueued, gathered.replica.txn_count);
+            stats.figures.merge(&derived::figures(&stats, &gathered.replica));
             stats.figures.add(Counter::TlsHandshakes, self.handshakes);
-            add_ensemble_figures(&mut stats.figures, gathered.replica.ensemble.as_ref());
+            status.monitor.keyed.reads = stats.reads.bytes;
+            status.monitor.keyed.quota_errors = gathered.replica.quota_errors.clone();
+            status.monitor.keyed.quotas = keyed::quotas(&self.version);
             (status.monitor.operations, status.monitor.stages) = (stats.operations, stats.stages);
         }
         status.monitor.figures = stats.figures;
@@ -475,27 +443,6 @@ fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     told
 }
 
-/// Adds the counters of an ensemble member. They are all 0 on a standalone server.
-fn add_ensemble_figures(figures: &mut Figures, ensemble: Option<&EnsembleReport>) {
-    let SyncCounts { diffs, snapshots, revalidations } = ensemble.map(|ensemble| ensemble.syncs).unwrap_or_default();
-    let commits = ensemble.map_or(0, |ensemble| ensemble.commits);
-    let (led, followed) = match ensemble.map(|ensemble| ensemble.standing) {
-        Some(Standing::Leading) => (commits + ensemble.map_or(0, |ensemble| ensemble.outstanding_proposals), 0),
-        _ => (0, commits),
-    };
-    for (counter, count) in [
-        (Counter::DiffSyncs, diffs),
-        (Counter::SnapSyncs, snapshots),
-        (Counter::Revalidations, revalidations),
-        (Counter::Proposals, led),
-        (Counter::ProposalsReceived, followed),
-        (Counter::CommitsReceived, followed),
-        (Counter::Commits, commits),
-    ] {
-        figures.add(counter, count);
-    }
-}
-
 fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: Instant) -> EnsembleStatus {
     let synced = |is_observer: bool| {
         ensemble.learners.iter().filter(|learner| learner.is_synced && learner.is_observer == is_observer).count()
@@ -513,7 +460,7 @@ fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: In
         quorum_size: ensemble.voters,
         observer_master: ensemble.leader.filter(|_| ensemble.standing == Standing::Observing).map(|leader| leader.0),
         elections: ensemble.elections,
-        commits: ensemble.commits,
+        commits: ensemble.commits.saturating_sub(replica.reconfigurations),
         global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
         leader,
         lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),

@@ -231,7 +231,7 @@ impl Replica {
                     let proposed = following.is_serving.then(|| TxnHeader::decode(&mut Reader::new(&record)));
                     following.pending.push_back((zxid, record));
                     if let Some(Ok(header)) = proposed {
-                        self.measure_of_leader(&[Milestone::Proposed], header.time);
+                        self.measure_proposed(zxid, header.time);
                     }
                 }
                 LearnerAction::Commit(zxid) => self.apply_committed(now, zxid),

@@ -57,6 +57,14 @@ struct Link {
     contested: Option<(ServerId, QuorumPacket)>,
     /// Bytes to send at the end of the turn.
     out: Vec<u8>,
+    /// The synchronization in progress, for metrics.
+    syncing: Option<SyncKind>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SyncKind {
+    Diff,
+    Snapshot,
 }
 
 /// A request of a learner's client.
@@ -165,7 +173,10 @@ impl Replica {
         match self.leading() {
             Some(leading) => {
                 let reader = PacketReader::new(packet_bytes_max);
-                leading.links.insert(link, Link { peer, reader, has_greeted: false, contested: None, out: Vec::new() });
+                leading.links.insert(
+                    link,
+                    Link { peer, reader, has_greeted: false, contested: None, out: Vec::new(), syncing: None },
+                );
                 leading.zab.link_opened(now.instant, link);
             }
             None => self.actions.push_back(Action::CloseLink(link)),
@@ -297,6 +308,7 @@ impl Replica {
     }
 
     pub(in crate::replica) fn handle_link_closed(&mut self, link: LinkId) {
+        self.measure_syncing(link, None);
         if let Some(leading) = self.leading()
             && leading.links.remove(&link).is_some()
         {
@@ -330,7 +342,7 @@ impl Replica {
                 self.save_epochs(EpochChange { accepted, current, in_doubt: None, history });
             }
             LeaderAction::Send { link, packet } => {
-                self.count_sync(packet.kind);
+                self.count_sync(link, packet.kind);
                 if let Some(entry) = self.leading().and_then(|leading| leading.links.get_mut(&link)) {
                     packet.encode(&mut entry.out);
                 }
@@ -351,7 +363,11 @@ impl Replica {
             }
             LeaderAction::Established { epoch } => self.establish(now, epoch),
             LeaderAction::Commit { through } => self.committed(through),
-            LeaderAction::Activate { membership, designated } => self.activate_as_leader(now, membership, designated),
+            LeaderAction::Activate { membership, designated } => {
+                // A configuration inherited from an earlier leader is not among this term's commits.
+                self.stats.reconfigurations += u64::from(Zxid(membership.version) > self.epoch_start());
+                self.activate_as_leader(now, membership, designated);
+            }
             LeaderAction::Saved => {
                 self.leading().expect("only a leader hears of it").is_configuration_saved = true;
                 self.may_finish_reconfiguration(now);
@@ -459,18 +475,39 @@ impl Replica {
         ensemble.unserved = 0;
         ensemble.full_disk.served();
         self.stats.proposal_size = [0; 3];
+        self.stats.reconfigurations = 0;
         tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %self.published, "this server leads");
         self.stand(Standing::Leading);
         self.keep_key(now);
     }
 
-    /// Counts synchronizations by their first packet.
-    fn count_sync(&mut self, kind: PacketType) {
+    /// Counts synchronizations by their first and last packets.
+    fn count_sync(&mut self, link: LinkId, kind: PacketType) {
         let syncs = &mut self.ensemble.as_deref_mut().expect("a leader has an ensemble").syncs;
         match kind {
-            PacketType::DIFF | PacketType::TRUNC => syncs.diffs += 1,
-            PacketType::SNAP => syncs.snapshots += 1,
+            PacketType::DIFF | PacketType::TRUNC => {
+                syncs.diffs += 1;
+                self.measure_syncing(link, Some(SyncKind::Diff));
+            }
+            PacketType::SNAP => {
+                syncs.snapshots += 1;
+                self.measure_syncing(link, Some(SyncKind::Snapshot));
+            }
+            PacketType::UPTODATE => self.measure_syncing(link, None),
             _ => {}
+        }
+    }
+
+    /// Records how many synchronizations are in progress when one starts, or ends (`None`).
+    fn measure_syncing(&mut self, link: LinkId, syncing: Option<SyncKind>) {
+        let Some(leading) = self.leading() else { return };
+        let Some(entry) = leading.links.get_mut(&link) else { return };
+        let before = std::mem::replace(&mut entry.syncing, syncing);
+        let Some(kind) = syncing.or(before) else { return };
+        let count = leading.links.values().filter(|link| link.syncing == Some(kind)).count() as u64;
+        match kind {
+            SyncKind::Diff => self.stats.queues.diffs.record(count),
+            SyncKind::Snapshot => self.stats.queues.snapshots.record(count),
         }
     }
 

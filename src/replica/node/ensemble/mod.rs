@@ -629,6 +629,7 @@ impl Replica {
         }
         self.in_flight.clear();
         self.unlogged.clear();
+        self.unacknowledged.clear();
         self.stalled = StalledLines::default();
         self.endings = Endings::default();
         self.segment_number += 1;

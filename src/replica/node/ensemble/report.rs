@@ -2,10 +2,29 @@
 
 use super::Role;
 use crate::ids::ServerId;
-use crate::replica::message::{EnsembleReport, LearnerReport};
+use crate::replica::message::{EnsembleReport, LearnerReport, WorkDone};
 use crate::replica::node::Replica;
+use crate::zab::LearnerStatus;
 
 impl Replica {
+    /// The running totals, cheap enough to read in every turn.
+    pub fn work_done(&self) -> WorkDone {
+        WorkDone {
+            transactions: self.stats.txn_count,
+            ended_sessions: self.stats.ended_count,
+            commits: self.ensemble.as_deref().map_or(0, |ensemble| ensemble.commits),
+        }
+    }
+
+    /// The connected learners, if this server leads.
+    pub fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
+        let learners = match self.ensemble.as_deref().map(|ensemble| &ensemble.role) {
+            Some(Role::Leading(leading)) => Some(leading.zab.learners()),
+            _ => None,
+        };
+        learners.into_iter().flatten()
+    }
+
     pub(in crate::replica) fn ensemble_report(&self) -> Option<EnsembleReport> {
         let ensemble = self.ensemble.as_deref()?;
         let mut report = EnsembleReport {

@@ -426,7 +426,7 @@ fn three_servers_elect_one_and_all_hold_what_any_of_them_is_asked_to_write() {
     for id in 1..=3 {
         let told = Milestone::ALL.iter().map(|milestone| reached(id, *milestone)).collect::<Vec<_>>();
         // Proposed, acknowledged, committed, heard of the commit, applied.
-        assert_eq!(told, if id == 3 { [0, 6, 6, 0, 6] } else { [6, 0, 0, 6, 6] }, "server {id}");
+        assert_eq!(told, if id == 3 { [0, 6, 6, 0, 6] } else { [6, 6, 0, 6, 6] }, "server {id}");
     }
     let digests: Vec<_> = world.servers.values().map(|replica| replica.published_version().digest()).collect();
     let zxids: Vec<_> = world.servers.values().map(|replica| replica.published_version().zxid()).collect();

@@ -1,0 +1,59 @@
+//! Metrics per namespace and per learner. `mntr` names them `KEY_NAME`, as Apache does.
+
+use std::collections::BTreeMap;
+
+use crate::ids::ServerId;
+use crate::latency::{Histogram, Namespaces, Tally};
+use crate::tree::View;
+use crate::tree::quota::{StatsTrack, limits_path, stats_path};
+
+/// All metrics that have a key.
+#[derive(Clone, Debug, Default)]
+pub struct Keyed {
+    /// Bytes per read.
+    pub reads: Namespaces<Tally>,
+    /// Bytes per write.
+    pub writes: Namespaces<Tally>,
+    /// Requests that a hard quota rejected.
+    pub quota_errors: Namespaces<u64>,
+    /// See [`quotas`].
+    pub quotas: Namespaces<QuotaSums>,
+    /// The learners of a leader.
+    pub learners: BTreeMap<ServerId, LearnerFigures>,
+}
+
+/// A leader's measurements of one learner.
+#[derive(Clone, Debug, Default)]
+pub struct LearnerFigures {
+    /// Entries in its send queue.
+    pub queue_size: Tally,
+    /// Time spent in that queue.
+    pub queue_time: Histogram,
+    /// From a proposal to its acknowledgment. `None` before the first, and so for observers.
+    pub ack_latency: Option<Histogram>,
+}
+
+/// The sums over all quotas in a namespace. As in Apache, a missing number counts as -1.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct QuotaSums {
+    pub(super) count_limit: i64,
+    pub(super) bytes_limit: i64,
+    pub(super) count_usage: i64,
+    pub(super) bytes_usage: i64,
+}
+
+/// Reads all quotas (Apache's `QuotaMetricsUtils`). Clients choose their number, so never call this on a shard.
+pub fn quotas(view: &View) -> Namespaces<QuotaSums> {
+    let read = |path: String| StatsTrack::parse(view.znode(&path).and_then(|znode| znode.data()).unwrap_or_default());
+    let add = |sum: &mut i64, value: Option<i64>| *sum = sum.saturating_add(value.unwrap_or(-1));
+    let mut all = Namespaces::<QuotaSums>::default();
+    for subject in view.quotas() {
+        let Some(sums) = all.of_path(subject.as_bytes()) else { continue };
+        let (limits, usage) = (read(limits_path(subject)), read(stats_path(subject)));
+        add(&mut sums.count_limit, limits.count_hard_limit.filter(|hard| *hard >= 0).or(limits.count));
+        add(&mut sums.bytes_limit, limits.byte_hard_limit.filter(|hard| *hard >= 0).or(limits.bytes));
+        add(&mut sums.count_usage, usage.count);
+        add(&mut sums.bytes_usage, usage.bytes);
+    }
+    all
+}

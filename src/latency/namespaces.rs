@@ -1,0 +1,61 @@
+//! Values by namespace, which is the name of a top-level znode. Clients choose these names, so the table is bounded.
+
+/// Maximum number of namespaces with their own key.
+pub const NAMESPACES_MAX: usize = 256;
+
+/// Maximum length of a key in bytes.
+const KEY_LEN_MAX: usize = 128;
+
+/// The key shared by namespaces that exceed a limit, or whose names could confuse a parser.
+const OTHER: &str = "_other";
+
+/// One value per namespace. Only the first use of a key allocates.
+#[derive(Clone, Debug, Default)]
+pub struct Namespaces<T> {
+    /// Sorted by key.
+    entries: Vec<(Box<str>, T)>,
+    /// The index of the entry that was used last.
+    last: usize,
+    other: Option<T>,
+}
+
+impl<T: Default> Namespaces<T> {
+    /// The value for the namespace of `path`. The root has none.
+    #[inline]
+    pub fn of_path(&mut self, path: &[u8]) -> Option<&mut T> {
+        let rest = path.strip_prefix(b"/")?;
+        let after_last = self.entries.get(self.last).and_then(|(key, _)| rest.strip_prefix(key.as_bytes()));
+        if matches!(after_last, Some([] | [b'/', ..])) {
+            return Some(&mut self.entries[self.last].1);
+        }
+        let len = rest.iter().take(KEY_LEN_MAX + 1).take_while(|byte| **byte != b'/').count();
+        (len > 0).then(|| self.of_name(&rest[..len]))
+    }
+
+    fn of_name(&mut self, name: &[u8]) -> &mut T {
+        self.last = match self.entries.binary_search_by(|(key, _)| key.as_bytes().cmp(name)) {
+            Ok(index) => index,
+            Err(index) if self.entries.len() < NAMESPACES_MAX && is_key(name) => {
+                self.entries.insert(index, (String::from_utf8_lossy(name).into(), T::default()));
+                index
+            }
+            Err(_) => return self.other.get_or_insert_default(),
+        };
+        &mut self.entries[self.last].1
+    }
+
+    /// Adds the values of `other`, within the same limits.
+    pub fn merge(&mut self, other: &Self, add: impl Fn(&mut T, &T)) {
+        other.iter().for_each(|(key, value)| add(self.of_name(key.as_bytes()), value));
+    }
+
+    /// Each key once, with its value.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
+        self.entries.iter().map(|(key, value)| (&**key, value)).chain(self.other.iter().map(|value| (OTHER, value)))
+    }
+}
+
+fn is_key(name: &[u8]) -> bool {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
+    name.len() <= KEY_LEN_MAX && name != OTHER.as_bytes() && name.iter().all(is_plain)
+}

@@ -1,0 +1,119 @@
+//! Metrics of the write path that only `mntr` reports. They exist only if that command is allowed.
+//!
+//! The replica's shell feeds them once per turn or batch, with clock readings that it already has.
+
+mod learners;
+mod log;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::learners::LearnerMeter;
+use self::log::LogMeter;
+use super::peers::Peers;
+use crate::admin::figures::{Figures, Latency, Measure};
+use crate::admin::keyed::Keyed;
+use crate::ids::Zxid;
+use crate::latency::{Namespaces, Tally};
+use crate::replica::Replica;
+use crate::replica::batch::Published;
+use crate::replica::message::{Part, Standing, WorkDone};
+use crate::storage::disk::Took;
+use crate::storage::log::Batch;
+use crate::time::Instant;
+use crate::wire::watch_event::EventType;
+
+#[derive(Default)]
+pub(super) struct Meters {
+    figures: Figures,
+    writes: Namespaces<Tally>,
+    log: LogMeter,
+    learners: LearnerMeter,
+    /// The replica's totals at the end of the last turn.
+    before: WorkDone,
+    turn: Turn,
+}
+
+/// One turn of the shell: it handles events, then launches a batch and performs the actions.
+#[derive(Default)]
+struct Turn {
+    handled_at: Instant,
+    appended: u64,
+    last_appended: Option<Zxid>,
+    replies: u64,
+}
+
+impl Meters {
+    /// The replica has handled this turn's events.
+    pub(super) fn handled(&mut self, now: Instant) {
+        self.turn.handled_at = now;
+    }
+
+    pub(super) fn appended(&mut self, batch: &Batch) {
+        let records = u64::from(batch.records());
+        self.turn.appended += records;
+        self.turn.last_appended = Some(batch.last());
+        self.log.appended(&mut self.figures, batch.last(), records, self.turn.handled_at);
+    }
+
+    pub(super) fn durable(&mut self, through: Zxid, took: Took, now: Instant) {
+        self.log.durable(&mut self.figures, through, took, now);
+    }
+
+    /// The log is truncated or replaced, so pending batches may never be reported as durable.
+    pub(super) fn log_replaced(&mut self) {
+        self.log = LogMeter::default();
+    }
+
+    pub(super) fn published(&mut self, published: &Published) {
+        for segment in &published.segments {
+            self.turn.replies += segment.replies.iter().map(|replies| replies.len() as u64).sum::<u64>();
+            for change in segment.changes.iter().filter(|change| change.event != EventType::NodeChildrenChanged) {
+                if let Some(tally) = self.writes.of_path(change.path.as_bytes()) {
+                    tally.record(change.path.len() as u64 + u64::from(change.data_len));
+                }
+            }
+        }
+    }
+
+    /// Attributes the time of the turn from `woken` to `now` to its transactions.
+    pub(super) fn end_turn(&mut self, replica: &Replica, peers: Option<&Peers>, woken: Instant, now: Instant) {
+        let (turn, done, figures) = (std::mem::take(&mut self.turn), replica.work_done(), &mut self.figures);
+        let before = std::mem::replace(&mut self.before, done);
+        let standing = replica.standing();
+        if matches!(standing, Standing::Standalone | Standing::Leading) {
+            let handling = turn.handled_at.since(woken);
+            share(figures, Measure::PrepTime, handling, done.transactions - before.transactions);
+            share(figures, Measure::ProposalTime, now.since(turn.handled_at), turn.appended);
+            figures.record_latency(Latency::CloseSessionPrep, handling, done.ended_sessions - before.ended_sessions);
+        }
+        let Some(peers) = peers else { return };
+        let of_others = done.commits.saturating_sub(before.commits + turn.replies);
+        figures.record_latency(Latency::ServerWriteCommitted, now.since(woken), of_others);
+        if standing == Standing::Leading {
+            self.learners.sample(replica, peers, &turn, now);
+        } else {
+            self.learners = LearnerMeter::default();
+        }
+    }
+
+    /// Resets all values (`srst`).
+    pub(super) fn reset(&mut self) {
+        self.figures.reset();
+        self.writes = Namespaces::default();
+        self.learners = LearnerMeter::default();
+    }
+
+    /// The values, as parts of the answer to a four-letter command.
+    pub(super) fn parts(&self) -> [Part; 2] {
+        let keyed = Keyed { writes: self.writes.clone(), learners: self.learners.figures(), ..Keyed::default() };
+        [Part(Arc::new(self.figures.clone())), Part(Arc::new(keyed))]
+    }
+}
+
+/// Records an equal share of `took` for each of `count` transactions.
+fn share(figures: &mut Figures, measure: Measure, took: Duration, count: u64) {
+    if let Some(each) = (took.as_micros() as u64 + count / 2).checked_div(count) {
+        figures.record_n(measure, each, count);
+    }
+}

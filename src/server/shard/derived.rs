@@ -1,0 +1,61 @@
+//! Apache's metrics that are derived from this server's own measurements when `mntr` runs.
+
+use super::words::ShardStats;
+use crate::admin::figures::{Counter, Figures, Latency, Measure};
+use crate::latency::{Kind, Milestone, Stage};
+use crate::replica::message::{EnsembleReport, ReplicaReport, Standing};
+
+/// The derived metrics, from the merged `stats` of all threads. All others are declared, because Apache reports the
+/// metrics of other roles as zero.
+pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
+    let mut figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
+    let (reads, updates) = (stats.operations.of_kind(Kind::Read), stats.operations.of_kind(Kind::Update));
+    figures.add_latency(Latency::Read, &reads);
+    figures.add_latency(Latency::Update, &updates);
+    for &milestone in Milestone::ALL {
+        if let Some(values) = replica.milestones.get(milestone) {
+            figures.add_latency(Latency::of(milestone), values);
+        }
+    }
+    let proposed = replica.milestones.get(Milestone::Proposed);
+    figures.add(Counter::ProposalsReceived, proposed.map_or(0, |values| values.tally().count));
+
+    let queues = &replica.queues;
+    figures.add(Counter::ChangesQueued, queues.changes);
+    figures.add(Counter::ChangesRemoved, queues.changes.saturating_sub(queues.changes_in_flight));
+    figures.add_tally(Measure::PrepQueueSize, &queues.batched);
+    figures.add_tally(Measure::LearnerQueueSize, &queues.forwarded);
+    figures.add_tally(Measure::InflightDiffs, &queues.diffs);
+    figures.add_tally(Measure::InflightSnaps, &queues.snapshots);
+
+    let add_stage = |figures: &mut Figures, latency, stage| {
+        if let Some(values) = stats.stages.get(stage) {
+            figures.add_latency(latency, values);
+        }
+    };
+    if replica.ensemble.as_ref().is_none_or(|ensemble| ensemble.standing == Standing::Leading) {
+        figures.add(Counter::Prepared, stats.operations.tally().count);
+        add_stage(&mut figures, Latency::PrepQueue, Stage::Queue);
+    }
+    if let Some(ensemble) = &replica.ensemble {
+        figures.add_latency(Latency::ReadCommitProc, &stats.reads.waits(reads.tally().count));
+        figures.add_latency(Latency::WriteCommitProc, &updates);
+        add_stage(&mut figures, Latency::WriteCommitted, Stage::Publish);
+        add_stage(&mut figures, Latency::ReadFinal, Stage::Answer);
+        add_stage(&mut figures, Latency::WriteFinal, Stage::Answer);
+        add_ensemble_counters(&mut figures, ensemble);
+    }
+    figures
+}
+
+fn add_ensemble_counters(figures: &mut Figures, ensemble: &EnsembleReport) {
+    figures.add(Counter::DiffSyncs, ensemble.syncs.diffs);
+    figures.add(Counter::SnapSyncs, ensemble.syncs.snapshots);
+    figures.add(Counter::Revalidations, ensemble.syncs.revalidations);
+    figures.add(Counter::Commits, ensemble.commits);
+    if ensemble.standing == Standing::Leading {
+        figures.add(Counter::Proposals, ensemble.commits + ensemble.outstanding_proposals);
+    } else {
+        figures.add(Counter::CommitsReceived, ensemble.commits);
+    }
+}

@@ -1,0 +1,67 @@
+//! Metrics of reads that only `mntr` reports. A shard records them only if that command is allowed.
+
+use std::time::Duration;
+
+use super::words::LENGTH_FIELD_LEN;
+use crate::latency::{Histogram, Namespaces, Tally};
+use crate::wire::header::ReplyHeader;
+use crate::wire::op::OpCode;
+
+/// The size of an encoded stat. Apache adds it to every read (`DataTree.STAT_OVERHEAD_BYTES`).
+const STAT_LEN: usize = 68;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ReadMeter {
+    pub(super) bytes: Namespaces<Tally>,
+    waits: Option<Histogram>,
+    /// The latest wait and the number of reads that had it. Reads that arrive together are recorded together.
+    latest_wait: (Duration, u64),
+}
+
+impl ReadMeter {
+    /// Counts a successful read. The sizes come from the encoded request and response, which saves a second lookup.
+    pub(super) fn answered(&mut self, op: OpCode, request: &[u8], frame: &[u8]) {
+        let response = &frame[LENGTH_FIELD_LEN + ReplyHeader::LEN..];
+        let without_lengths = || split_len(response).map_or(0, |(names, rest)| rest.len() - names * LENGTH_FIELD_LEN);
+        let len = match op {
+            OpCode::GET_DATA => response.len() - LENGTH_FIELD_LEN,
+            OpCode::EXISTS => STAT_LEN,
+            OpCode::GET_CHILDREN => without_lengths() + STAT_LEN,
+            OpCode::GET_CHILDREN2 => without_lengths(),
+            _ => return,
+        };
+        if let Some(path) = split_len(request).and_then(|(len, rest)| rest.get(..len))
+            && let Some(tally) = self.bytes.of_path(path)
+        {
+            tally.record((path.len() + len) as u64);
+        }
+    }
+
+    /// Counts a read that waited for earlier writes of its session.
+    pub(super) fn waited(&mut self, wait: Duration) {
+        if self.latest_wait.0 != wait {
+            let (wait, count) = std::mem::replace(&mut self.latest_wait, (wait, 0));
+            self.waits.get_or_insert_default().record_n(wait, count);
+        }
+        self.latest_wait.1 += 1;
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.bytes.merge(&other.bytes, Tally::merge);
+        if other.latest_wait.1 > 0 {
+            self.waits.get_or_insert_default().merge(&other.waits(0));
+        }
+    }
+
+    /// The waits, padded with zeros to `reads` values for the reads that did not wait.
+    pub(super) fn waits(&self, reads: u64) -> Histogram {
+        let mut waits = self.waits.clone().unwrap_or_default();
+        waits.record_n(self.latest_wait.0, self.latest_wait.1);
+        waits.record_us(0, reads.saturating_sub(waits.tally().count));
+        waits
+    }
+}
+
+fn split_len(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    bytes.split_first_chunk().map(|(len, rest)| (u32::from_be_bytes(*len) as usize, rest))
+}
