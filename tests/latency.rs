@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use zoo_server::latency::NAMESPACES_MAX;
 use zoo_server::server::ZookeeperServer;
 
 /// How long what comes a moment later may take.
@@ -19,6 +20,19 @@ fn number(told: &Told, name: &str) -> u64 {
 /// By how much a figure has grown. An operation that was never asked for has none.
 fn since(told: &Told, before: &Told, name: &str) -> u64 {
     number(told, name) - before.get(name).map_or(0, |_| number(before, name))
+}
+
+/// Apache reports these names in every role.
+fn assert_has_apaches_names(told: &Told) {
+    let names = include_str!("../src/admin/answer/apache_mntr_keys.txt").lines();
+    let missing: Vec<_> = names.filter(|name| !told.contains_key(*name)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
+fn set_quota(server: &mut ZookeeperServer, path: &str, limits: &str) {
+    server.create(&format!("/zookeeper/quota{path}"), b"").expect("made");
+    server.create(&format!("/zookeeper/quota{path}/zookeeper_limits"), limits.as_bytes()).expect("made");
+    server.create(&format!("/zookeeper/quota{path}/zookeeper_stats"), b"").expect("made");
 }
 
 /// What a server tells once `is_there`.
@@ -58,6 +72,71 @@ fn one_server_syncs_once_for_each_write_of_a_client_that_waits() {
     assert_eq!(number(&told, "zk_op_getData_latency_cnt"), SETS);
     assert_eq!(number(&told, "zk_op_create2_latency_cnt"), 1);
     assert_eq!(number(&told, "zk_stage_quorum_cnt"), 0);
+    assert_has_apaches_names(&told);
+    for (name, value) in [
+        ("zk_cnt_a_read_per_namespace", SETS),
+        ("zk_sum_a_read_per_namespace", SETS * (2 + 1 + 68)),
+        ("zk_cnt_a_write_per_namespace", 1 + SETS),
+        ("zk_sum_a_write_per_namespace", 2 + SETS * (2 + 1)),
+        ("zk_outstanding_changes_queued", 2 + SETS),
+        ("zk_outstanding_changes_removed", 2 + SETS),
+        ("zk_sync_processor_request_queued", writes),
+        ("zk_cnt_sync_processor_queue_time_ms", writes),
+        ("zk_cnt_sync_process_time", writes),
+        ("zk_sum_prep_processor_queue_size", writes),
+        ("zk_cnt_prep_process_time", writes),
+        ("zk_cnt_proposal_process_time", writes),
+        ("zk_cnt_startup_snap_load_time", 1),
+        ("zk_cnt_write_commitproc_time_ms", 0),
+    ] {
+        assert_eq!(number(&told, name), value, "{name}");
+    }
+    server.stop();
+    server.start().expect("restarts");
+    assert_eq!(number(&server.monitor().expect("it runs"), "zk_cnt_startup_txns_load_time"), 1);
+    server.stop();
+}
+
+#[test]
+fn quotas_are_summed_by_namespace() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut server = ZookeeperServer::new(folder.path());
+    server.start().expect("starts");
+    for path in ["/a", "/a/x", "/a/y", "/zookeeper/quota/a"] {
+        server.create(path, b"123").expect("made");
+    }
+    set_quota(&mut server, "/a/x", "count=5,bytes=100");
+    set_quota(&mut server, "/a/y", "count=5,bytes=200=;countHardLimit=7");
+    let told = server.monitor().expect("it runs");
+    for (name, value) in [("count_limit", 12), ("bytes_limit", 300), ("count_usage", 2), ("bytes_usage", 6)] {
+        assert_eq!(number(&told, &format!("zk_a_quota_{name}_per_namespace")), value, "{name}");
+    }
+    server.stop();
+}
+
+#[test]
+fn namespace_keys_are_bounded_and_parseable() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut server = ZookeeperServer::new(folder.path());
+    server.start().expect("starts");
+    let odd = ["/a b".to_owned(), "/{\"é".to_owned(), "/_other".to_owned(), format!("/{}", "x".repeat(5000))];
+    for path in odd.into_iter().chain((0..NAMESPACES_MAX + 3).map(|index| format!("/n{index}"))) {
+        server.create(&path, b"").expect("made");
+        server.get(&path).expect("read");
+        set_quota(&mut server, &path, "count=1");
+    }
+    server.get("/n1").expect("read");
+    server.get("/n10").expect("read");
+    let told = server.monitor().expect("it runs");
+    for (suffix, lines) in [("_read_per_namespace", 5), ("_write_per_namespace", 5), ("_limit_per_namespace", 2)] {
+        assert_eq!(told.keys().filter(|name| name.ends_with(suffix)).count(), lines * (NAMESPACES_MAX + 1), "{suffix}");
+    }
+    assert_eq!(number(&told, "zk_cnt__other_read_per_namespace"), 4 + 3);
+    assert_eq!(number(&told, "zk__other_quota_count_limit_per_namespace"), 4 + 3);
+    assert_eq!(number(&told, "zk_cnt_n10_read_per_namespace"), 2, "n1 is only a prefix");
+    for name in told.keys() {
+        assert!(name.len() < 200 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'), "{name}");
+    }
     server.stop();
 }
 
@@ -117,6 +196,30 @@ fn three_servers_count_what_each_did_for_the_others() {
     assert_eq!(since(&of_follower, &follower_before, "zk_stage_publish_cnt"), own);
     assert_eq!(since(&of_follower, &follower_before, "zk_op_setData_latency_cnt"), SETS);
     assert_eq!(since(&of_follower, &follower_before, "zk_cnt_quorum_ack_latency"), 0, "only a leader counts acks");
+
+    for (name, on_leader, on_follower) in [
+        ("zk_cnt_a_write_per_namespace", own, own),
+        ("zk_cnt_prep_process_time", all, 0),
+        ("zk_cnt_prep_processor_queue_time_ms", own, 0),
+        ("zk_learner_proposal_received_count", 0, all),
+        ("zk_sum_learner_request_processor_queue_size", 0, own),
+        ("zk_cnt_write_commitproc_time_ms", own, own),
+        ("zk_cnt_server_write_committed_time_ms", own, own),
+    ] {
+        let grown = (since(&of_leader, &leader_before, name), since(&of_follower, &follower_before, name));
+        assert_eq!(grown, (on_leader, on_follower), "{name}");
+    }
+    assert_has_apaches_names(&of_leader);
+    assert_has_apaches_names(&of_follower);
+    assert!(number(&of_leader, "zk_cnt_inflight_diff_count") + number(&of_leader, "zk_cnt_inflight_snap_count") >= 4);
+    for name in ["learner_handler_qp_size", "learner_handler_qp_time_ms", "ack_latency"] {
+        let learners = |told: &Told| (1..=3).filter(|id| told.contains_key(&format!("zk_cnt_{id}_{name}"))).count();
+        once(ensemble.member(leader), name, |told| learners(told) == 2);
+        assert_eq!(learners(&of_follower), 0, "{name}");
+    }
+    once(ensemble.member(follower), "it acknowledges", |told| {
+        since(told, &follower_before, "zk_cnt_proposal_ack_creation_latency") >= all
+    });
 
     // Several transactions may share a sync where the quorum is faster than this disk.
     for (told, before) in [(&of_leader, &leader_before), (&of_follower, &follower_before)] {
