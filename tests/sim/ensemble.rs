@@ -26,7 +26,7 @@ const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 /// `initLimit` and `syncLimit`.
 const INIT_LIMIT: u32 = 10;
-pub const SYNC_LIMIT: u32 = 5;
+const SYNC_LIMIT: u32 = 5;
 
 /// How a server takes part.
 pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {

@@ -128,6 +128,34 @@ pub struct Wipe {
     pub absent_for: u64,
 }
 
+/// The replication links of one server build up a backlog in one direction. Packets keep arriving, but ever later.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog {
+    server: usize,
+    is_inbound: bool,
+    start: u64,
+    /// Below `syncLimit`, so the links stay open.
+    delay_max: u64,
+}
+
+impl Backlog {
+    fn of(seed: u64, servers: usize) -> Option<Self> {
+        let mut random = Random::new(seed ^ 0xb106);
+        random.one_in(6).then(|| Self {
+            server: random.index(servers),
+            is_inbound: random.one_in(2),
+            start: random.below(6_000_000),
+            delay_max: random.between(100_000, 900_000),
+        })
+    }
+
+    /// The additional delay of a packet that is sent now.
+    pub fn delay(self, from: usize, to: usize, now: u64) -> u64 {
+        let is_affected = self.server == if self.is_inbound { to } else { from };
+        if is_affected { (now.saturating_sub(self.start) / 3).min(self.delay_max) } else { 0 }
+    }
+}
+
 /// How long a machine stays off whose disk was replaced: as long as a leader may wait for others on its word, three times `initLimit`.
 pub const WIPED_FOR: u64 = 6_000_000;
 
@@ -180,6 +208,7 @@ pub struct Plan {
     pub grown: Option<Grown>,
     /// A disk is lost, while the others come and go.
     pub wipe: Option<Wipe>,
+    pub backlog: Option<Backlog>,
     /// Clients reconfigure the ensemble: servers leave and join, with a vote or without.
     pub reconfigures: bool,
     /// The files of configurations refuse to be written for a while: in one of so many times.
@@ -300,6 +329,7 @@ impl Plan {
             founders: participants + observers,
             old_files: None,
             wipe,
+            backlog: Backlog::of(seed, participants + observers).filter(|_| !is_early),
             checks_disks: true,
             keeps_full: participants > 1 && Random::new(seed ^ 0xf011).one_in(3),
             has_strangers: participants > 1 && Random::new(seed ^ 0x57a6).one_in(8),

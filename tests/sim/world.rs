@@ -454,8 +454,10 @@ impl World {
     fn push_piece(&mut self, stream: StreamId, side: usize, piece: Piece) {
         let (latency, now) = (self.latency(), self.now);
         let Some(own) = self.network.streams.get_mut(&stream) else { return };
+        let backlog = self.plan.backlog.filter(|_| self.is_faulty && matches!(own.ends[0], End::Learner { .. }));
+        let queued = backlog.map_or(0, |backlog| backlog.delay(own.machines[side], own.machines[1 - side], now));
         let pipe = &mut own.pipes[side];
-        pipe.last = pipe.last.max(now + latency);
+        pipe.last = pipe.last.max(now + queued + latency);
         pipe.pieces.push_back(piece);
         let delay = pipe.last - now;
         self.at(delay, Due::Piece { stream, side });

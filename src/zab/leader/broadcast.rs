@@ -120,7 +120,6 @@ impl Leader {
             return;
         }
         self.count_pongs();
-        self.count_signs_of_life();
         self.may_be_saved();
         self.answer_syncs();
         self.answer_questions();

@@ -283,7 +283,6 @@ impl Leader {
             link.stage = Stage::Serving;
             link.deadline = deadline;
             link.heard = now;
-            link.trusted_from = next_round;
         }
     }
 

@@ -4,13 +4,12 @@
 //! A follower that answers a ping followed this leader when the ping was sent. So the lease starts when the newest round of pings was sent
 //! that a quorum has answered. It does not start with the answers, which may have waited while this process was suspended.
 //!
-//! On a saturated link, pings can wait behind proposals for longer than the lease. But then the follower sends packets all the time, and
-//! each shows that it still follows. After a silence of this process or the link, a packet may be old. Then the follower has to answer a
-//! new ping before its packets count again.
+//! Other packets do not renew the lease, because they may have waited in a backlog. If a link is so saturated that the
+//! lease expires, all members stop taking requests, and the backlog drains.
 
 use std::collections::VecDeque;
 
-use super::link::{Link, Stage};
+use super::link::Stage;
 use super::{Leader, LeaderPhase};
 use crate::ids::SessionId;
 use crate::time::Instant;
@@ -47,22 +46,7 @@ impl Leader {
     pub fn woke_up(&mut self, now: Instant) {
         if self.phase == LeaderPhase::Established {
             self.now = now;
-            self.links.values_mut().for_each(|link| link.trusted_from = self.ping_round + 1);
             self.ping_all();
-        }
-    }
-
-    /// Extends the lease based on other packets from followers, if ping responses are late.
-    pub(super) fn count_signs_of_life(&mut self) {
-        let confirmed_at = self.rounds.confirmed_at.unwrap_or_default();
-        if self.now.since(confirmed_at) < self.half_tick {
-            return;
-        }
-        let mut heard = vec![(self.now, self.options.my_id)];
-        let is_trusted = |link: &&Link| link.is_following() && link.confirmed_round >= link.trusted_from;
-        heard.extend(self.links.values().filter(is_trusted).map(|link| (link.heard, link.server)));
-        if let Some(heard) = self.held_by_quorum(heard, confirmed_at) {
-            self.rounds.confirmed_at = Some(heard);
         }
     }
 

@@ -79,8 +79,6 @@ pub(super) struct Link {
     pub(super) confirmed_round: u64,
     /// When its last packet came, in `Serving`.
     pub(super) heard: Instant,
-    /// The learner's packets may be stale until it has answered this round.
-    pub(super) trusted_from: u64,
     /// When the learner's unanswered questions for a lease arrived, oldest first.
     pub(super) questions: VecDeque<Instant>,
     pub(super) requests: u64,
@@ -110,7 +108,6 @@ impl Link {
             taken_bytes: 0,
             confirmed_round: 0,
             heard: Instant(0),
-            trusted_from: 0,
             questions: VecDeque::new(),
             requests: 0,
         }
@@ -127,15 +124,6 @@ impl Link {
             packet.data = Some(moved_to_bytes(&std::mem::take(&mut self.moved)));
         }
         Some(packet)
-    }
-
-    /// Records the arrival of a packet. After a silence longer than `silence_max` the packet may be stale, so packets
-    /// count again only once the learner answers `next_round`.
-    pub(super) fn hear(&mut self, now: Instant, silence_max: Duration, next_round: u64) {
-        if now.since(self.heard) > silence_max {
-            self.trusted_from = next_round;
-        }
-        self.heard = now;
     }
 
     /// The learner asks for a lease. A dropped question is safe: the learner matches answers with its oldest questions.

@@ -412,11 +412,10 @@ impl Leader {
     fn serve(&mut self, now: Instant, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
         let bad = |error: DecodeError| format!("{:?}: {error}", packet.kind);
         let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.sync_limit));
-        let (half_tick, next_round) = (self.half_tick, self.ping_round + 1);
         let link = self.links.get_mut(&id).expect("packet() has found it");
         link.deadline = deadline;
         link.alive_until_tick = alive;
-        link.hear(now, half_tick, next_round);
+        link.heard = now;
         match packet.kind {
             PacketType::ACK if packet.zxid.counter() == 0 => link.is_proven = true,
             PacketType::ACK => self.ack(id, packet.zxid),

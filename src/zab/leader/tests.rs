@@ -918,38 +918,22 @@ fn the_lease_counts_from_when_the_pings_were_sent_that_a_quorum_answered() {
     assert_eq!(leader.serves_until(), woken + lease);
 }
 
-/// Pings wait behind proposals on a saturated link.
+/// A backlog delivers packets without a pause, even after the follower has left and elected another leader.
 #[test]
-fn the_lease_counts_from_what_followers_send_while_pings_are_late() {
-    let (half, lease) = (Duration::from_secs(1), Duration::from_secs(3));
+fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
+    let (step, lease) = (Duration::from_millis(500), Duration::from_secs(3));
     let mut leader = established();
-    let mut now = NOW;
-    let propose_and_ack = |leader: &mut Leader, now: Instant| {
-        let next = zxid(5, leader.last_proposed().counter() + 1);
-        leader.propose(now, next, record((next, 1)), true);
-        leader.durable(now, next);
-        leader.packet(now, A, ack(next), &history());
-        actions(leader);
-    };
-    for _ in 0..8 {
-        now = now + half;
-        leader.tick(now);
-        propose_and_ack(&mut leader, now);
-        assert_eq!(leader.serves_until(), now + lease);
+    for counter in 1..=16 {
+        leader.propose(NOW, zxid(5, counter), record((zxid(5, counter), 1)), true);
     }
-    // What comes after a silence may have been under way as long.
-    let silent = now + half * 5;
-    propose_and_ack(&mut leader, silent);
-    propose_and_ack(&mut leader, silent + half);
-    assert_eq!(leader.serves_until(), now + lease);
-    // What comes after this process has stood still may have waited in the socket.
-    let mut leader = established();
-    leader.woke_up(NOW + half);
-    propose_and_ack(&mut leader, NOW + half);
-    assert_eq!(leader.serves_until(), NOW + lease);
-    leader.packet(NOW + half, A, packet(PacketType::PING, START), &history());
-    propose_and_ack(&mut leader, NOW + half * 2);
-    assert_eq!(leader.serves_until(), NOW + half * 2 + lease);
+    leader.durable(NOW, zxid(5, 16));
+    for counter in 1..=16 {
+        let now = NOW + step * counter;
+        leader.tick(now);
+        leader.packet(now, A, ack(zxid(5, counter)), &history());
+        actions(&mut leader);
+        assert_eq!((leader.committed(), leader.serves_until()), (zxid(5, counter), NOW + lease));
+    }
 }
 
 /// The answer has to come at once: the clients of the learner wait for it.
