@@ -100,7 +100,9 @@ pub(super) async fn run(mut replica: Replica, mut inbox: Receiver<ToReplicaInbox
     // A member sends its first votes before any event arrives.
     hands.perform(&mut replica).await;
     loop {
-        let due = replica.next_timer().map_or(next_tick, |timer| timer.min(next_tick));
+        // Only a tick advances a member's timers. While ticks are suppressed, an overdue timer would make this loop spin.
+        let has_timers = hands.peers.is_none() || stop_at.is_none() && woken >= quiet_until;
+        let due = replica.next_timer().filter(|_| has_timers).map_or(next_tick, |timer| timer.min(next_tick));
         let done = clock::now();
         // A shard on this executor runs in the same task. It and the log may keep that task busy without a pause.
         let gave_way = shift.worked(done.since(woken)).await;

@@ -220,8 +220,8 @@ pub(super) struct Connection {
     waiting_reads: usize,
     /// The shard's totals.
     load: Rc<Load>,
-    /// Not answered until the lease is renewed.
-    pub(super) is_held: bool,
+    /// When the request arrived that waits for the lease.
+    pub(super) held_since: Option<Instant>,
     /// Reading is paused because of a limit of the whole shard.
     pub(super) waits_for_room: bool,
     /// The next request is a potentially long read, so reading pauses while writes are pending. Queued reads of all
@@ -279,7 +279,7 @@ impl Connection {
             queue_bytes: 0,
             waiting_reads: 0,
             load,
-            is_held: false,
+            held_since: None,
             waits_for_room: false,
             waits_with_long_read: false,
             held: 0,
@@ -344,6 +344,13 @@ impl Connection {
             self.read_ahead = len;
             self.book_held();
         }
+    }
+
+    /// Whether the client counts as alive while its request waits for the lease. It may wait for the response before it
+    /// pings again. But after a session timeout it must send something, or a dead client would keep its locks.
+    pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
+        let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
+        self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
     }
 
     /// Whether the socket has received something since the last look.

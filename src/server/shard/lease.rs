@@ -11,6 +11,7 @@ use std::task::Poll;
 
 use super::connection::Stage;
 use super::{Shard, State};
+use crate::ids::SessionId;
 use crate::replica::message::Standing;
 use crate::server::options::ShardOptions;
 use crate::time::Instant;
@@ -65,9 +66,16 @@ impl State {
         self.shed(options);
     }
 
+    /// Takes the connections whose output needs no lease. Health checks with four-letter commands must not wait.
+    pub(super) fn take_dirty_without_session(&mut self) -> Vec<u32> {
+        let has_no_session =
+            |slot: &mut u32| self.connections.get_mut(*slot).is_some_and(|own| own.session == SessionId::NONE);
+        self.dirty.extract_if(.., has_no_session).collect()
+    }
+
     /// Wakes the connections that wait for the lease.
     fn wake_held(&mut self) {
-        for (_, connection) in self.connections.iter_mut().filter(|(_, connection)| connection.is_held) {
+        for (_, connection) in self.connections.iter_mut().filter(|(_, connection)| connection.held_since.is_some()) {
             connection.wake_reader();
         }
     }
@@ -103,7 +111,7 @@ impl Shard {
     }
 
     /// If the lease ends before `turn_end`, waits until it is renewed or the connection closes.
-    pub(super) async fn held(&self, slot: u32, turn_end: Instant) {
+    pub(super) async fn held(&self, slot: u32, arrived: Instant, turn_end: Instant) {
         let known = self.shared.lease.until();
         if turn_end <= known {
             return;
@@ -112,10 +120,10 @@ impl Shard {
             let state = &mut *self.state.borrow_mut();
             let Some(connection) = state.connections.get_mut(slot) else { return Poll::Ready(()) };
             if connection.stage == Stage::Ending || self.shared.lease.await_next() != known {
-                connection.is_held = false;
+                connection.held_since = None;
                 return Poll::Ready(());
             }
-            connection.is_held = true;
+            connection.held_since = Some(arrived);
             connection.reader = Some(cx.waker().clone());
             Poll::Pending
         })

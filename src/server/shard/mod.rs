@@ -364,7 +364,7 @@ impl Shard {
             state.is_sending |= send;
             let dirty = if state.is_silent {
                 state.book_held_back(&self.options);
-                Vec::new()
+                state.take_dirty_without_session()
             } else {
                 std::mem::take(&mut state.dirty)
             };
@@ -627,7 +627,7 @@ impl State {
         let items = &mut self.outgoing.items;
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage == Stage::Open {
-                if connection.waits_for_disk() || connection.is_held {
+                if connection.waits_for_disk() || connection.is_alive_while_held(now) {
                     // We do not read because our disk, leader or quorum is slow, so the client's pings are still in the socket.
                     connection.heard = now;
                 } else if connection.waits_for_client() && connection.has_unread_news() {

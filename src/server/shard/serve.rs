@@ -67,7 +67,7 @@ impl Shard {
                     continue;
                 }
                 Flow::Hold => {
-                    let ((), has_waited) = waiting(self.held(slot, turn_end)).await;
+                    let ((), has_waited) = waiting(self.held(slot, arrived, turn_end)).await;
                     turn_end = next_turn(turn_end, has_waited, clock::now()).await;
                     continue;
                 }

@@ -21,6 +21,19 @@ impl Replica {
         }
     }
 
+    /// Warns once per expiry. Otherwise nothing would explain why clients of a lagging member wait.
+    pub(super) fn log_expired_lease(&mut self, now: Now) {
+        let until = self.serves_until();
+        let has_expired = Instant(0) < until && until < now.instant;
+        let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
+        if !std::mem::replace(&mut ensemble.has_logged_expiry, has_expired) && has_expired {
+            tracing::warn!(
+                target: "ensemble",
+                "leader or quorum is slow to respond, delaying responses to clients; check the network and tickTime"
+            );
+        }
+    }
+
     /// Takes the time of an event. A member has several events per tick. If there was none for half a tick, this process was suspended, and
     /// the messages that arrive now may be old.
     pub(in crate::replica) fn time_passed(&mut self, now: Now) {

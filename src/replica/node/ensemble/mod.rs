@@ -148,6 +148,8 @@ pub(super) struct Ensemble {
     pub(super) designated: Option<ServerId>,
     /// Whether it has logged in this election which voters it is waiting for.
     has_told_wait: bool,
+    /// Whether it has logged that its current lease has expired.
+    has_logged_expiry: bool,
     full_disk: FullDisk,
     refusal: Option<Refusal>,
     /// The leader that it has voted for last.
@@ -282,6 +284,7 @@ impl Replica {
             leaves: None,
             designated: None,
             has_told_wait: false,
+            has_logged_expiry: false,
             full_disk: FullDisk::default(),
             refusal: None,
             elected: None,
@@ -325,6 +328,7 @@ impl Replica {
     pub(super) fn tick_ensemble(&mut self, now: Now) {
         self.may_become_read_only(now);
         self.may_tell_wait(now);
+        self.log_expired_lease(now);
         self.may_lay_down(now);
         if self.ensemble.as_deref().is_some_and(|ensemble| ensemble.leaves.is_some()) {
             self.may_finish_reconfiguration(now);
