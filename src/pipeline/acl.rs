@@ -34,6 +34,9 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
 /// Check results are cached for clients with more identities than this.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
+/// Identities of at most this total size are stored again for each `auth` entry, as Apache stores them.
+const SHORT_IDENTITIES_BYTES: usize = 1024;
+
 /// The result of a check. It keeps the ACL alive so that no other ACL can reuse its address.
 type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 
@@ -152,7 +155,7 @@ pub fn fixup<'a>(
     if *list == AclList::OPEN {
         return Ok(list.clone());
     }
-    let brought = with_one_auth(without_repetitions(list, hash), identities.len());
+    let brought = with_one_auth(without_repetitions(list, hash), identities);
     let is_proved = |id: &&Id<'_>| Scheme::named(&id.scheme, options).is_some_and(Scheme::is_authenticated);
     let proved = || identities.iter().filter(is_proved);
     let has_auth = brought.iter().any(|acl| acl.id.scheme == "auth");
@@ -187,13 +190,14 @@ pub fn fixup<'a>(
 }
 
 /// How many `auth` entries of an ACL are expanded to the client's identities; see [`with_one_auth`].
-pub(super) fn auth_entries(brought: usize, identities: usize) -> usize {
-    if identities > FEW_IDENTITIES { brought.min(1) } else { brought }
+pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
+    let is_long = || identities.iter().map(Acl::len_with).sum::<usize>() > SHORT_IDENTITIES_BYTES;
+    if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }
 }
 
-/// For a client with many identities, merges all `auth` entries into the first one. Otherwise each entry would store
-/// all identities again. The effective permissions do not change.
-fn with_one_auth(mut entries: Vec<Acl<'_>>, identities: usize) -> Vec<Acl<'_>> {
+/// For a client with many or long identities, merges all `auth` entries into the first one. Otherwise each entry would
+/// store all identities again. The effective permissions do not change.
+fn with_one_auth<'l>(mut entries: Vec<Acl<'l>>, identities: &[Id<'_>]) -> Vec<Acl<'l>> {
     let is_auth = |acl: &Acl<'_>| acl.id.scheme == "auth";
     let auths = entries.iter().filter(|acl| is_auth(acl)).count();
     if auth_entries(auths, identities) < auths {
@@ -339,15 +343,15 @@ mod tests {
 
     #[test]
     fn what_auth_stands_for_is_measured_before_it_is_built() {
-        // 20,000 entries for an identity of 100 kB: 2 GB.
-        let identities = [Id::new("digest", format!("{}:h", "u".repeat(100_000)))];
+        // 20,000 entries for an identity of 1,000 bytes: 20 MB.
+        let identities = [Id::new("digest", format!("{}:h", "u".repeat(980)))];
         let entries: Vec<Acl<'_>> =
             (1..20_000).map(|perms| Acl { perms: Perms(perms), id: Id::new("auth", "") }).collect();
         let fixed = |count: usize| {
             fixup(&AclList::from_entries(entries[..count].iter()), &identities, &Options::default(), 1 << 20, weak_hash)
         };
-        assert_eq!(fixed(10).map(|list| list.iter().count()), Ok(10));
-        assert_eq!(fixed(11), Err(ErrorCode::INVALID_ACL));
+        assert_eq!(fixed(1048).map(|list| list.iter().count()), Ok(1048));
+        assert_eq!(fixed(1049), Err(ErrorCode::INVALID_ACL));
         assert_eq!(fixed(entries.len()), Err(ErrorCode::INVALID_ACL));
     }
 
@@ -365,6 +369,13 @@ mod tests {
         assert_eq!(stored.len(), 1000 + 1);
         assert_eq!(stored[0], (11, "u0:h".to_owned()));
         assert_eq!(stored[1000], (31, "a:b".to_owned()));
+        let long = [Id::new("digest", format!("{}:h", "u".repeat(3500)))];
+        let stored = fixup(&brought, &long, &Options::default(), 1 << 20, weak_hash).expect("it is short enough");
+        assert_eq!(
+            stored.iter().map(|acl| acl.perms.0).collect::<Vec<_>>(),
+            [11, 31],
+            "one long identity counts as many"
+        );
     }
 
     #[test]

@@ -111,5 +111,5 @@ fn acl_len(acl: &AclList<'_>, identities: &[Id<'_>]) -> usize {
         if entry.id.scheme == "auth" { (auths + 1, others) } else { (auths, others + len(&entry.id)) }
     });
     let proved: usize = if auths == 0 { 0 } else { identities.iter().map(len).sum() };
-    4 + others + auth_entries(auths, identities.len()) * proved
+    4 + others + auth_entries(auths, identities) * proved
 }

@@ -117,8 +117,12 @@ pub fn answer(
     err
 }
 
-/// A `multiRead` is rejected if its reply exceeds this size. A 1 MB request can read a large znode 60,000 times.
-pub const MULTI_READ_BYTES_MAX: usize = 64 << 20;
+/// A `multiRead` is rejected if its reply exceeds this size before the last operation. A 1 MB request can read a large
+/// znode 60,000 times, and the other clients of the shard wait meanwhile.
+pub const MULTI_READ_BYTES_MAX: usize = 16 << 20;
+
+/// Each child counts as this many additional bytes of a `multiRead`. Listing it takes about as long as copying them.
+const CHILD_COST: usize = 64;
 
 /// Why a read failed.
 enum Refused {
@@ -273,17 +277,18 @@ impl<'a> Answer<'a> {
             }
             ops => ops?,
         };
+        let mut children = 0;
         for op in ops {
             let (number, start) = (op.op(), out.len());
-            if start - whole > MULTI_READ_BYTES_MAX {
+            if start - whole + children * CHILD_COST > MULTI_READ_BYTES_MAX {
                 return Err(ErrorCode::SYSTEM_ERROR.into());
             }
             MultiHeader { op: number, done: false, err: ErrorCode::OK.0 }.encode(out);
             let result = match op {
                 MultiOp::GetData(request) => self.get_data(&PathWatchRequest { watch: false, ..request }, out),
-                MultiOp::GetChildren(request) => {
-                    self.get_children(&PathWatchRequest { watch: false, ..request }, out).map(drop)
-                }
+                MultiOp::GetChildren(request) => self
+                    .get_children(&PathWatchRequest { watch: false, ..request }, out)
+                    .map(|znode| children += znode.num_children()),
                 _ => {
                     out.truncate(start);
                     MultiHeader::END.encode(out);

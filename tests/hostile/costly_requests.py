@@ -310,6 +310,17 @@ def multi_that_fails_at_its_end(arena):
 
 
 @attack(Standalone)
+def multi_read_of_large_znodes(arena):
+    """A short multiRead lists 4,000 children 3,000 times, or reads 1 MB 200 times: nobody waits for it."""
+    client = arena.client()
+    fill(client, "/listed", 4000, name="{:x}")
+    client.set("/listed", b"x" * BIG)
+    for op, times in ((Op.GET_CHILDREN, 3000), (Op.GET_DATA, 200)):
+        body = multi_body([(op, path_watch("/listed", False))] * times)
+        arena.check_latency(lambda: client.ask(Op.MULTI_READ, body))
+
+
+@attack(Standalone)
 def multi_of_checks(arena):
     """50,000 checks or reads in one request, and again: nobody waits for them."""
     client = arena.client()

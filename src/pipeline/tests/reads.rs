@@ -168,6 +168,17 @@ fn multi_read_answers_each_on_its_own_and_leaves_no_watch() {
 }
 
 #[test]
+fn a_multi_read_is_bounded_by_the_children_that_it_lists() {
+    let paths: Vec<String> = (0..100).map(|number| format!("/{number}")).collect();
+    let mut bench = bench_with(&paths.iter().map(String::as_str).collect::<Vec<_>>());
+    for (times, err) in [(2000, ErrorCode::OK), (3000, ErrorCode::SYSTEM_ERROR)] {
+        let op = |_| MultiOp::GetChildren(PathWatchRequest { path: "/".into(), watch: false });
+        let ops: Vec<_> = (0..times).map(op).collect();
+        assert_eq!(bench.send(OpCode::MULTI_READ, |out| encode_multi(&ops, out)).err(), err);
+    }
+}
+
+#[test]
 fn a_multi_read_is_bounded_by_its_answer() {
     let mut bench = bench_with(&["/a"]);
     let data = vec![0; 1 << 20];
