@@ -278,7 +278,7 @@ impl Leader {
 
     pub(super) fn up_to_date(&mut self, now: Instant, id: LinkId) {
         self.send(id, QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
-        let (deadline, next_round) = (now + self.sync_timeout, self.ping_round + 1);
+        let deadline = now + self.sync_timeout;
         if let Some(link) = self.links.get_mut(&id) {
             link.stage = Stage::Serving;
             link.deadline = deadline;
