@@ -297,7 +297,7 @@ impl<'a> Txn<'a> {
 /// A whole transaction: header, record, and the digest if there is one. The body of a log record and of a PROPOSAL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TxnRecord<'a> {
-    /// The header.
+    /// Identifies the transaction: its session, zxid and time.
     pub header: TxnHeader,
     /// The body.
     pub txn: Txn<'a>,

@@ -127,7 +127,7 @@ pub(super) struct Pace {
     pub(super) start: u64,
     pub(super) interval_ns: f64,
     pub(super) connections: u64,
-    /// The rate applies only to each thread's first connection. The others react to it.
+    /// The rate applies only to each thread's first connection. The other connections react to its requests.
     pub(super) is_of_first: bool,
 }
 

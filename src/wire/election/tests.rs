@@ -146,7 +146,7 @@ fn frames() {
     assert_eq!(read_frame(&(FRAME_MAX as i32).to_be_bytes()), Ok(None));
 }
 
-/// The table of reference 2.2: what each generation sends, and what becomes of it.
+/// Checks the table under "Election notifications" in `src/guide/compatibility.md`.
 #[test]
 fn notifications_of_all_versions() {
     let full = notification(captured::AFTER_28_BYTES);

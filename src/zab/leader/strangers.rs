@@ -16,11 +16,11 @@ const STRANGERS_MAX: usize = 32;
 /// How much a leader depends on a learner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LearnerRank {
-    /// It can be needed for a quorum.
+    /// The leader may need this learner for a quorum.
     Voter,
-    /// It is a member without a vote, or trusted like one (`zoo.quorum.acceptUnknown`).
+    /// A non-voting member, or a server trusted like one (`zoo.quorum.acceptUnknown`).
     Observer,
-    /// It is not in any configuration.
+    /// A server that no configuration lists.
     Stranger,
 }
 

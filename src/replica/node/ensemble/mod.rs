@@ -46,8 +46,8 @@ const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
 /// Ticks that an elected leader initially waits for a quorum to connect. Doubles after each failure, up to `initLimit`.
 const EPOCH_PATIENCE_TICKS: u64 = 2;
 
-/// Backoff for connecting to a leader. It starts after `UNSERVED_FREE` consecutive failures at `DIAL_PAUSE`, and
-/// doubles at most `UNSERVED_DOUBLINGS_MAX` times. It never exceeds an eighth of `initLimit`.
+/// Backoff for connecting to a leader. After `UNSERVED_FREE` consecutive failures, the server waits for `DIAL_PAUSE`.
+/// The pause then doubles at most `UNSERVED_DOUBLINGS_MAX` times, and never exceeds an eighth of `initLimit`.
 const UNSERVED_FREE: u32 = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(16);
 const UNSERVED_DOUBLINGS_MAX: u32 = 6;
@@ -193,7 +193,7 @@ impl Ensemble {
         Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(self.ticks(self.options.init_limit) / 8))
     }
 
-    /// Until when it takes part in no election, and looks for no leader.
+    /// The time until which this server sits out elections and does not look for a leader.
     fn keeps_out_until(&self) -> Option<Instant> {
         self.full_disk.abstains_until().into_iter().chain(self.refuses_until()).max()
     }

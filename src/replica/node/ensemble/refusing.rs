@@ -45,12 +45,12 @@ impl Ensemble {
         self.log_end > Zxid::ZERO && self.log_end.epoch().0 == 0
     }
 
-    /// Whether it has refused a leader, and followed none since.
+    /// Whether this server has refused a leader and has not followed one since.
     pub(super) const fn has_refused(&self) -> bool {
         self.refusal.is_some()
     }
 
-    /// Until when it does not look for a leader, because it has refused one.
+    /// When this server resumes looking for a leader after a refusal.
     pub(super) fn refuses_until(&self) -> Option<Instant> {
         self.refusal.and_then(|refusal| refusal.retry_at)
     }
