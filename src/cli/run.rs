@@ -106,13 +106,18 @@ impl From<ConfigError> for Failure {
     }
 }
 
+/// Warns about unknown and ignored keys.
+pub(super) fn log_notices(config: &Config) {
+    for line in config.notices.lines() {
+        tracing::warn!(target: "server", "{line}");
+    }
+}
+
 /// Returns the running server and its banner, or `None` with `--check`.
 fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
     let config = load(&source, &args.settings)?;
-    for line in config.notices.lines() {
-        tracing::warn!(target: "server", "{line}");
-    }
+    log_notices(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
         say(&format!("{}\n", check_text(&config)));

@@ -176,7 +176,7 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
 
 /// Imports `version-2`. If `zoo-1` has data, it is renamed first.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
-    tracing::info!(target: "import", zxid = %judged.apache.last(), "taking over {APACHE_FOLDER}");
+    tracing::info!(target: "import", zxid = %judged.apache.last(), "importing {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
     let data_dir = &config.storage.data_dir;
     if let Some(own) = judged.own {
@@ -201,7 +201,7 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     let text = found_text(&found, epochs.as_ref());
     takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
     note_use(config);
-    tracing::info!(target: "import", "taken over from {APACHE_FOLDER}, which is unchanged: {text}");
+    tracing::info!(target: "import", "imported {APACHE_FOLDER}, which is unchanged: {text}");
     Ok(())
 }
 
@@ -299,6 +299,8 @@ fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
 
 fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
     let config = run::load(&Source::File(args.file.clone()), &args.settings)?;
+    // A misspelled `dataLogDir` would hide the log.
+    run::log_notices(&config);
     let options = run::server_options(&config)?;
     Ok((config, options))
 }
@@ -341,6 +343,12 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
     let Some(judged) = judged else { return Err(nothing_there(config)) };
     match (judged.decision, args.preferred, &judged.own) {
         (_, Some(Preferred::Own), None) => return Err(no_own_data(config)),
+        (Decision::Own | Decision::OwnInDoubt, None, _) if args.cut_at.is_some() => {
+            let problem = format!("--cut-at only applies to {APACHE_FOLDER}, but {FOLDER} has the newest data");
+            let advice =
+                format!("add `--use {APACHE_FOLDER}` to import it again, without the later changes in {FOLDER}");
+            return Err(Failure::new(EXIT_DATA, problem, Some(&storage.data_dir.display()), Some(&advice)));
+        }
         (Decision::Own | Decision::OwnInDoubt, None | Some(Preferred::Own), _) => {
             run::say(&format!("nothing to do: {FOLDER} has the newest data\n"));
         }
@@ -403,7 +411,7 @@ fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let apache = apache_folders(&config).standing().map_err(|error| failed(error, &config))?;
     let Some(apache) = apache else { return Err(nothing_there(&config)) };
     let (found, epochs) = read(&config, &options, &apache, args.cut_at)?;
-    run::say(&format!("{APACHE_FOLDER} can be taken over: {}\n", found_text(&found, epochs.as_ref())));
+    run::say(&format!("{APACHE_FOLDER} can be imported: {}\n", found_text(&found, epochs.as_ref())));
     let is_whole =
         found.doubts.is_empty() && found.digest_mismatches.0 == 0 && (found.dropped == 0 || args.cut_at.is_some());
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
@@ -436,9 +444,9 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
             return Err(match error {
                 GiveBackError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
                 GiveBackError::Noted(error) => failed(error, config),
-                GiveBackError::Export(error @ (ExportError::Empty | ExportError::InDoubt)) => {
-                    Failure::new(EXIT_DATA, error, Some(&config.storage.data_dir.display()), None)
-                }
+                GiveBackError::Export(
+                    error @ (ExportError::Empty | ExportError::InDoubt | ExportError::Storage(_)),
+                ) => Failure::new(EXIT_DATA, error, Some(&config.storage.data_dir.display()), None),
                 error => Failure::new(EXIT_FAILED, error, None, Some("check the free disk space; zoo-1 is unchanged")),
             });
         }

@@ -102,6 +102,7 @@ fn a_cut_must_be_before_the_corruption() {
     assert!(!site.path("data/zoo-1").exists(), "a check writes nothing");
     site.refuses("run", "--cut-at").refuses("import --cut-at 0x7", "log.3");
     assert_eq!(site.ok("import --cut-at 0x5").start(), Apache::through(5).state);
+    site.refuses("import --cut-at 0x4", "--use version-2");
 }
 
 #[test]

@@ -224,7 +224,7 @@ fn read_followed(
         doubts.push(format!("{damage}: using an older snapshot and the log"));
     }
     let last = applied.tree.view().zxid();
-    if files.is_empty() && last > Zxid::ZERO {
+    if files.is_empty() {
         doubts.push(format!("there is no log: transactions after {last} may be missing. Is dataLogDir mounted?"));
     }
     if let Some((_, name)) = names(snapshots, SNAPSHOT_PREFIX)?.last().filter(|(zxid, _)| *zxid > last && dropped == 0)
