@@ -128,7 +128,7 @@ fn a_server_serves_and_ends() {
 
     let (code, out, err) = run(dir.path(), &["log", "verify"]);
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.contains("the log is sound"), "{out}");
+    assert!(out.contains("the log is valid"), "{out}");
     let (code, _, err) = run(dir.path(), &["log", "verify", "nowhere"]);
     assert_eq!(code, Some(2), "{err}");
 }
@@ -167,7 +167,9 @@ fn wrong_starts_say_what_where_and_what_to_do() {
          what to do: use a TCP port, e.g. 2181\n"
     );
     assert_eq!(run(dir.path(), &["run", "--no-such-option"]).0, Some(2));
-    assert_eq!(run(dir.path(), &["--log-level", "=loud="]).0, Some(2));
+    for filter in ["=loud=", "inf", "warn,storge=debug", "zoo_server::storage=debug"] {
+        assert_eq!(run(dir.path(), &["--log-level", filter]).0, Some(2), "{filter}");
+    }
 
     fs::create_dir_all(dir.path().join("apache/version-2")).expect("made");
     fs::write(dir.path().join("apache/version-2/snapshot.0"), "ZKSN").expect("written");

@@ -201,9 +201,9 @@ fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
             writeln!(out, "{item}")?;
         } else {
             match judged {
-                Ok(judged) if sound => writeln!(out, "the log is sound: {judged}")?,
-                Ok(_) => writeln!(out, "the log is NOT SOUND")?,
-                Err(problem) => writeln!(out, "the log is NOT SOUND: {problem}")?,
+                Ok(judged) if sound => writeln!(out, "the log is valid: {judged}")?,
+                Ok(_) => writeln!(out, "the log is CORRUPTED")?,
+                Err(problem) => writeln!(out, "the log is CORRUPTED: {problem}")?,
             }
         }
     }
@@ -421,7 +421,7 @@ mod tests {
         let dir = folder();
         let (sound, text) = said("log verify", dir.path());
         assert!(
-            sound && text.ends_with("the log is sound: 5 records in one chain, all tree digests match\n"),
+            sound && text.ends_with("the log is valid: 5 records in one chain, all tree digests match\n"),
             "{text}"
         );
 
@@ -433,7 +433,7 @@ mod tests {
         fs::write(&segment, &bytes).expect("written");
         let (sound, text) = said("log verify", dir.path());
         assert!(!sound);
-        assert!(text.contains("DAMAGED at ") && text.contains("the log is NOT SOUND: log.0000000000000001"), "{text}");
+        assert!(text.contains("DAMAGED at ") && text.contains("the log is CORRUPTED: log.0000000000000001"), "{text}");
         let (sound, text) = said("log dump", dir.path());
         assert!(!sound && text.contains("\"/d\""), "what lies behind the damage is shown: {text}");
         let (sound, text) = said("log verify --json", dir.path());

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -30,6 +31,7 @@ const FLUSH_MAX: Duration = Duration::from_millis(200);
 
 /// Starts logging. The error for an invalid level includes that level.
 pub(super) fn start(args: &LogArgs) -> Result<(), String> {
+    check_targets(&args.log_level)?;
     let filter = EnvFilter::builder()
         .parse(&args.log_level)
         .map_err(|error| format!("--log-level {}: {error}; expected a level, or TARGET=LEVEL,...", args.log_level))?;
@@ -45,6 +47,19 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
         LogFormat::Json => builder.json().flatten_event(true).finish().with(limit).try_init(),
     };
     started.map_err(|error| error.to_string())
+}
+
+/// The filter takes any unknown word for a target. So a typo would turn off all logging.
+fn check_targets(filter: &str) -> Result<(), String> {
+    const TARGETS: [&str; 5] = ["server", "ensemble", "storage", "import", "client"];
+    let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();
+    match filter.split(',').filter_map(|part| part.split('=').next()).find(|name| !is_known(name)) {
+        Some(name) => Err(format!(
+            "--log-level {filter}: {name:?} is not a level (off, error, warn, info, debug, trace) or a target ({})",
+            TARGETS.join(", ")
+        )),
+        None => Ok(()),
+    }
 }
 
 /// The rate limiter, once logging has started.
