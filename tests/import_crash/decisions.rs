@@ -52,6 +52,14 @@ fn an_unmounted_log_stops_all_commands() {
 }
 
 #[test]
+fn a_check_fails_if_only_the_empty_first_snapshot_is_left() {
+    let mut apache = Apache::through(1);
+    apache.files.retain(|name, _| name == "snapshot.0");
+    let (code, message) = Site::standalone("log").put(&apache).outcome("import --check").expect_err("it fails");
+    assert!(code == Some(1) && message.contains("there is no log"), "{code:?}: {message}");
+}
+
+#[test]
 fn the_operator_chooses_between_diverged_folders() {
     // Apache has run later, but from an old backup.
     let (ours, theirs) = (Apache::through(8), Apache::written_at(5, 1_800_000_000_000));

@@ -198,7 +198,7 @@ impl Site {
     }
 
     /// Runs a command to its end, or `run` until the server has started. Returns the exit code and message of a failure.
-    fn outcome(&self, words: &str) -> Result<(), (Option<i32>, String)> {
+    pub(crate) fn outcome(&self, words: &str) -> Result<(), (Option<i32>, String)> {
         let mut child = self.command(words).spawn().expect("started");
         let has_banner =
             words == "run" && BufReader::new(child.stdout.as_mut().expect("piped")).lines().next().is_some();
