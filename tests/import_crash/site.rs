@@ -19,6 +19,19 @@ use zoo_server::time::WallTime;
 
 use crate::trace::Image;
 
+const CONFIG: &str = "\
+tickTime=2000
+initLimit=10
+syncLimit=5
+clientPort=0
+clientPortAddress=127.0.0.1
+admin.enableServer=false
+preAllocSize=64
+zoo.shards=1
+zoo.sessionPasswords=apache
+dataDir=data
+";
+
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +94,7 @@ impl Apache {
             }
         }
         storage.close().expect("closed");
-        let mut output = Output(temporary_folder());
+        let mut output = Output(tempfile::tempdir().expect("a folder"));
         export(&mut disk, &recovery::Options::default(), &mut output, &mut |_| {}).expect("exported");
         Self { files: files_in(output.0.path()), state: State::of(&mut disk) }
     }
@@ -101,13 +114,6 @@ pub(crate) fn small_segments() -> StorageOptions {
     options
 }
 
-/// Prefers memory, because the tests start hundreds of servers and model durability themselves.
-fn temporary_folder() -> TempDir {
-    let size = Command::new("df").args(["--output=avail", "/dev/shm"]).output().expect("df runs").stdout;
-    let free_kib: Option<u64> = String::from_utf8_lossy(&size).lines().last().and_then(|line| line.trim().parse().ok());
-    if free_kib > Some(2 << 20) { tempfile::tempdir_in("/dev/shm") } else { tempfile::tempdir() }.expect("a folder")
-}
-
 pub(crate) fn files_in(folder: &Path) -> Files {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries
@@ -119,34 +125,23 @@ pub(crate) fn files_in(folder: &Path) -> Files {
 pub(crate) struct Site {
     root: TempDir,
     log_dir: &'static str,
+    members: u32,
 }
 
 impl Site {
     pub(crate) fn standalone(log_dir: &'static str) -> Self {
-        Self::new(log_dir, "")
+        Self::new(log_dir, 0)
     }
 
     /// A member whose peers never start.
     pub(crate) fn member(log_dir: &'static str) -> Self {
-        static PORT: AtomicU32 = AtomicU32::new(9000);
-        // A loopback address per process keeps concurrent test runs apart.
-        let [_, high, middle, low] = std::process::id().to_be_bytes();
-        let servers = [1, 2, 3].map(|id| {
-            let port = PORT.fetch_add(2, Ordering::Relaxed);
-            format!("server.{id}=127.{}.{middle}.{low}:{port}:{}\n", high + 128, port + 1)
-        });
-        let site = Self::new(log_dir, &format!("initLimit=10\nsyncLimit=5\n{}", servers.concat()));
+        let site = Self::new(log_dir, 3);
         fs::write(site.path("data/myid"), "1").expect("written");
         site
     }
 
-    fn new(log_dir: &'static str, more: &str) -> Self {
-        let site = Self { root: temporary_folder(), log_dir };
-        let fixed =
-            "tickTime=2000\nclientPort=0\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\npreAllocSize=64";
-        let config =
-            format!("{fixed}\nzoo.shards=1\nzoo.sessionPasswords=apache\ndataDir=data\ndataLogDir={log_dir}\n{more}");
-        fs::write(site.path("zoo.cfg"), config).expect("written");
+    fn new(log_dir: &'static str, members: u32) -> Self {
+        let site = Self { root: tempfile::tempdir().expect("a folder"), log_dir, members };
         fs::create_dir(site.path("data")).expect("created");
         site
     }
@@ -189,7 +184,21 @@ impl Site {
         }
     }
 
+    /// Uses new ports each time, because the kernel may release those of a killed server late.
+    fn write_config(&self) {
+        static PORT: AtomicU32 = AtomicU32::new(9000);
+        // A loopback address per process keeps concurrent test runs apart.
+        let [_, high, middle, low] = std::process::id().to_be_bytes();
+        let mut config = format!("{CONFIG}dataLogDir={}\n", self.log_dir);
+        for id in 1..=self.members {
+            let port = PORT.fetch_add(2, Ordering::Relaxed);
+            config += &format!("server.{id}=127.{}.{middle}.{low}:{port}:{}\n", high + 128, port + 1);
+        }
+        fs::write(self.path("zoo.cfg"), config).expect("written");
+    }
+
     pub(crate) fn command(&self, words: &str) -> Command {
+        self.write_config();
         let binary = std::env::var_os("ZOO_SERVER").unwrap_or_else(|| env!("CARGO_BIN_EXE_zoo-server").into());
         let mut command = Command::new(binary);
         command.args(words.split(' ')).arg("zoo.cfg").current_dir(self.root.path());
