@@ -177,6 +177,24 @@ def snapshot(row, samples):
     ]
 
 
+def takeover(row, samples):
+    """The first start against Apache's restart, and its peak memory against a later start of ours at rest."""
+    if not samples.has("import memory", "zoo", "serving"):
+        return []
+    peak, serving = (samples.median("import memory", side) for side in ("zoo", "serving"))
+    low, high = samples.ratio_spread("import memory", over="serving")
+    memory = Verdict(
+        "peak memory of that import",
+        "",
+        with_unit(peak, "bytes"),
+        _with_spread(f"{peak / serving:.2f} × serving", "{:.2f}", (low, high)),
+        f"at most 1.5 × the {with_unit(serving, 'bytes')} of serving",
+        peak <= 1.5 * serving,
+        f"ratio {low:.2f} to {high:.2f}",
+    )
+    return [*at_most(1, "at most 1.0 ×", "s")(row, samples), memory]
+
+
 ROWS = [
     Row("reads", "one", "pipelined reads, one server, 32 × 32", at_least(8)),
     Row("writes", "one", "pipelined durable writes, one server, 32 × 32", at_least(5)),
@@ -192,6 +210,7 @@ ROWS = [
         "killed with 1M znodes: from start to the first answered read",
         at_most(1 / 3, "at most a third", "s"),
     ),
+    Row("import", "takeover", "Apache's folder with 1M znodes: from start to the first answered read", takeover),
     Row("snapshot", "million", "p99 while a snapshot of 1M znodes is written", snapshot),
     Row("failover", "failover", "leader killed, to the next acknowledged write", at_most(1 / 3, "at most a third", "s")),
 ]

@@ -6,18 +6,20 @@ Each stage runs once a round for each kind, Apache's and ours in turn; only the 
 
 import os
 import re
+import shutil
 import statistics
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass
 
 import device
 from responder import Responder
 from rows import SWEEP
 from servers import die_with_parent
-from sides import HEAP, NAMES, QUIET, ROOT, One, Three
+from sides import HEAP, NAMES, QUIET, ROOT, One, Three, resident_bytes
 
 KEYS = 1000
 MANY = 1_000_000
@@ -272,6 +274,32 @@ class Stages:
                 f"({watch.count} snapshots, {100 * watch.share:.0f} % of the time)"
             )
 
+    # --- import of Apache's folder ---------------------------------------------------------------------
+
+    def takeover(self, kind, number):
+        """Apache creates the znodes and is killed. Each server then starts on its own copy of the folder."""
+        if kind != "apache":
+            return
+        with One("apache") as apache, closing(One("zoo")) as zoo:
+            self.load.prepare(apache.hosts, keys=MANY, data=DATA)
+            apache.make_probe()
+            apache.kill()
+            shutil.copytree(apache.server.data_folder, zoo.server.data_folder)
+            for server in (apache, zoo) if number % 2 else (zoo, apache):
+                os.sync()
+                took = server.seconds_to_first_read()
+                _, peak = resident_bytes(server.server.pid)
+                server.kill()
+                self.samples.add("import", server.kind, took)
+                self.samples.add("import memory", server.kind, peak)
+                self.say(f"{'import':14} {server.kind:7} {took:>8.2f} s  peak {peak / 2**20:,.0f} MiB")
+            # A new process, so that memory left over from the import does not count as serving.
+            took = zoo.seconds_to_first_read()
+            time.sleep(REST_SECONDS)
+            serving, peak = resident_bytes(zoo.server.pid)
+            self.samples.add("import memory", "serving", serving)
+            self.say(f"{'import':14} restart {took:>8.2f} s  peak {peak / 2**20:,.0f} MiB, at rest {serving / 2**20:,.0f} MiB")
+
     # --- a leader dies ---------------------------------------------------------------------------------
 
     def failover(self, kind, number):
@@ -296,4 +324,4 @@ class Stages:
             )
 
 
-STAGES = ("one", "beside", "three", "million", "failover")
+STAGES = ("one", "beside", "three", "million", "takeover", "failover")
