@@ -94,7 +94,7 @@ impl Apache {
             }
         }
         storage.close().expect("closed");
-        let mut output = Output(tempfile::tempdir().expect("a folder"));
+        let mut output = Output(temporary_folder());
         export(&mut disk, &recovery::Options::default(), &mut output, &mut |_| {}).expect("exported");
         Self { files: files_in(output.0.path()), state: State::of(&mut disk) }
     }
@@ -114,7 +114,14 @@ pub(crate) fn small_segments() -> StorageOptions {
     options
 }
 
-pub(crate) fn files_in(folder: &Path) -> Files {
+/// Prefers memory if 2 GiB are free. The tests start hundreds of servers, and do not need real syncs.
+fn temporary_folder() -> TempDir {
+    let size = Command::new("df").args(["--output=avail", "/dev/shm"]).output().expect("df runs").stdout;
+    let free_kib: Option<u64> = String::from_utf8_lossy(&size).lines().last().and_then(|line| line.trim().parse().ok());
+    if free_kib > Some(2 << 20) { tempfile::tempdir_in("/dev/shm") } else { tempfile::tempdir() }.expect("a folder")
+}
+
+fn files_in(folder: &Path) -> Files {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries
         .map(|entry| (entry.file_name().into_string().expect("text"), fs::read(entry.path()).expect("read")))
@@ -141,7 +148,7 @@ impl Site {
     }
 
     fn new(log_dir: &'static str, members: u32) -> Self {
-        let site = Self { root: tempfile::tempdir().expect("a folder"), log_dir, members };
+        let site = Self { root: temporary_folder(), log_dir, members };
         fs::create_dir(site.path("data")).expect("created");
         site
     }
