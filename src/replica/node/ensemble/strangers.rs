@@ -127,6 +127,8 @@ impl Replica {
         let (session, sessions) = (learner.request.session, self.pipeline.sessions());
         let may_act = match learner.request.op {
             OpCode::CREATE_SESSION => return self.is_created_at(server, session) && !sessions.is_live(session),
+            // A `sync` uses no session. The learner matches answers by order, so a dropped one would block later ones.
+            OpCode::SYNC => return true,
             OpCode::CLOSE_SESSION => self.is_created_at(server, session),
             _ => learner.identities.iter().all(|id| id.scheme == "ip"),
         };
