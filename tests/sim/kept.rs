@@ -53,6 +53,9 @@ const LATER: &[u64] = &[
     102539, // See above.
     126545, // See above.
     125269, // A lagging follower answered on the old connection of a session that had moved.
+    2114,   // Responses that had waited for the lease were sent after the session had moved.
+    2349,   // The same after the session had ended.
+    11251,  // The leader dropped a `sync` of a removed member, which then matched later answers wrongly.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

@@ -324,6 +324,7 @@ impl Shard {
             // One that ends a request has to come, or later answers would be taken for its own.
             ReplyKind::Close if self.is_deaf && self.is_idle(id) => {}
             ReplyKind::Close => self.close_in_order(id),
+            ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 let connection = self.connections.get_mut(&id.slot).filter(|connection| connection.id == id);
                 let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else {
@@ -399,6 +400,9 @@ impl Shard {
     }
 
     fn leave(&mut self, id: ConnectionId, now: Instant) {
+        if self.is_silent {
+            return self.close_at_once(id);
+        }
         match self.connection(id) {
             Some(connection) if connection.stage == Stage::Open => connection.stage = Stage::Left(now),
             Some(connection) if connection.stage == Stage::Connecting => connection.give_up(),

@@ -582,6 +582,10 @@ impl State {
 
     /// Handles a session's move to another server.
     fn leave(&mut self, id: ConnectionId, now: Instant) {
+        if self.is_silent {
+            // Held responses would reach the client long after its session has moved.
+            return self.close_at_once(id);
+        }
         match self.connection(id) {
             Some(connection) if connection.stage == Stage::Open => connection.stage = Stage::Left(now),
             Some(connection) if connection.stage == Stage::Connecting => connection.give_up(),

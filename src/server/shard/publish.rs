@@ -137,6 +137,8 @@ impl State {
             }
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
+            // Held responses would reach the client long after the end of its session.
+            ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 // Nothing is sent after the last response, although the client may have sent requests after
                 // `closeSession`.
