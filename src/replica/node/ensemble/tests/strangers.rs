@@ -132,6 +132,22 @@ fn a_stranger_neither_ends_nor_takes_nor_forges_sessions_of_others() {
     assert!(!world.is_live(session));
 }
 
+/// Seed 11251 of the simulator.
+#[test]
+fn a_sync_of_a_moved_session_does_not_block_later_ones() {
+    let mut world = world(true, false);
+    let [moved, other] = [4, 4].map(|id| world.open_session(id));
+    // The session has moved to the leader, and server 4 does not know yet.
+    let now = world.now().instant;
+    world.servers.get_mut(&3).unwrap().pipeline.revalidate(now, moved, 30_000, CONNECTION.owner()).unwrap();
+    let [_, replies] = [moved, other].map(|session| {
+        let body = b"\0\0\0\x01/".to_vec();
+        world.ask(4, ShardItem::Write(Write::alone(CONNECTION, session, 1, OpCode::SYNC, &body)), body)
+    });
+    assert!(matches!(replies[..], [(ReplyKind::Answer(_), _)]), "{replies:?}");
+    assert!(!world.servers[&4].owes_answers(other));
+}
+
 /// Without an answer the client would wait until its own timeout, and the next one with this session would get none either.
 #[test]
 fn a_client_that_comes_to_a_joining_server_is_sent_on_and_keeps_its_session() {
