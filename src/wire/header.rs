@@ -79,9 +79,12 @@ impl ReplyHeader {
 
     /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_i32(self.xid.0);
-        out.put_i64(self.zxid.0);
-        out.put_i32(self.err.0);
+        // A single append checks the capacity only once.
+        let mut bytes = [0; Self::LEN];
+        bytes[..4].copy_from_slice(&self.xid.0.to_be_bytes());
+        bytes[4..12].copy_from_slice(&self.zxid.0.to_be_bytes());
+        bytes[12..].copy_from_slice(&self.err.0.to_be_bytes());
+        out.extend_from_slice(&bytes);
     }
 }
 

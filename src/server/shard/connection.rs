@@ -28,6 +28,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
+use smallvec::SmallVec;
+
 use crate::ids::{SessionId, Zxid};
 use crate::latency::Tally;
 use crate::pipeline::auth::digest_md5::DigestMd5;
@@ -104,7 +106,7 @@ pub(super) enum Queued {
         received: Instant,
     },
     /// A request that waits for the writes before it.
-    Read { xid: Xid, op: OpCode, body: Box<[u8]>, received: Instant },
+    Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, received: Instant },
     /// A finished response that waits for earlier requests.
     Answer {
         frame: Box<[u8]>,

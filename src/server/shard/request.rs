@@ -1,5 +1,7 @@
 //! Splits a client's bytes into frames and dispatches the requests.
 
+use smallvec::SmallVec;
+
 use crate::pipeline::auth::EnsembleScheme;
 use crate::pipeline::{auth, read};
 use crate::replica::message::{ShardItem, Standing, Write};
@@ -23,7 +25,7 @@ use super::ahead::look_ahead;
 use super::connection::{Connection, Queued, Stage};
 use super::identities::TooMany;
 use super::received::Received;
-use super::rounds::large_len;
+use super::rounds::{large_len, round_cost};
 use super::serve::Flow;
 use super::words::LENGTH_FIELD_LEN;
 use super::{Shard, State};
@@ -243,7 +245,8 @@ impl State {
     fn read(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         if !connection.queue().is_empty() {
-            connection.enqueue(Queued::Read { xid: header.xid, op: header.op, body: body.into(), received: now });
+            let body = SmallVec::from_slice(body);
+            connection.enqueue(Queued::Read { xid: header.xid, op: header.op, body, received: now });
             return;
         }
         self.answer_read(options, slot, header, body, now, now);
@@ -273,6 +276,7 @@ impl State {
         }
         let len = out.len() - start;
         self.turn.bytes += len;
+        self.turn.round_bytes += round_cost(len, err);
         self.stats.answered(len);
         connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
         self.turn.answered(slot, header.op, received, now);

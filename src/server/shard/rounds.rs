@@ -16,6 +16,7 @@ use std::task::{Poll, Waker};
 use crate::pipeline::read;
 use crate::rt::executor::{spawn_local, yield_now};
 use crate::tree::View;
+use crate::wire::error_code::ErrorCode;
 use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
@@ -135,6 +136,17 @@ impl Shard {
     }
 }
 
+/// How much the response to a read adds to the round. Small responses add nothing: in a full round, every read costs
+/// a second lookup.
+pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
+    // Every child takes a length field, so no large response is shorter.
+    if len >= LARGE_CHILDREN * size_of::<i32>() {
+        return len;
+    }
+    // A rejected `multiRead` has a short response, but it has done the work for a long one.
+    if err == ErrorCode::SYSTEM_ERROR { ROUND_BYTES } else { 0 }
+}
+
 /// The estimated size of a request's response, if it may be large.
 pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(frame);
@@ -163,6 +175,13 @@ mod tests {
     use crate::server::options::Options;
     use crate::server::shard::{Inbox, SharedCounts};
     use crate::tree::{self, Tree};
+
+    #[test]
+    fn only_large_or_costly_responses_fill_a_round() {
+        assert_eq!(round_cost(1000, ErrorCode::OK), 0);
+        assert_eq!(round_cost(LARGE_DATA, ErrorCode::OK), LARGE_DATA);
+        assert_eq!(round_cost(20, ErrorCode::SYSTEM_ERROR), ROUND_BYTES);
+    }
 
     /// When many clients request a megabyte at once, other tasks run after each response.
     #[test]

@@ -16,6 +16,8 @@ pub(super) struct Turn {
     answered: Vec<Answered>,
     /// Bytes that were written for clients.
     pub(super) bytes: usize,
+    /// How much this turn adds to the current round; see [`round_cost`](super::rounds::round_cost).
+    pub(super) round_bytes: usize,
 }
 
 /// Responses with identical timestamps.
@@ -62,7 +64,8 @@ impl State {
             connection.stats.latency.record_n(connection.stats.latency_last_us, count);
         }
         turn.answered.shrink_to(KEEP);
-        rounds.count(std::mem::take(&mut turn.bytes));
+        turn.bytes = 0;
+        rounds.count(std::mem::take(&mut turn.round_bytes));
     }
 }
 
