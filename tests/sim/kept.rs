@@ -56,6 +56,7 @@ const LATER: &[u64] = &[
     2114,   // Responses that had waited for the lease were sent after the session had moved.
     2349,   // The same after the session had ended.
     11251,  // The leader dropped a `sync` of a removed member, which then matched later answers wrongly.
+    30066,  // A reconfiguration held back the end of a session, and the lease was renewed meanwhile.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

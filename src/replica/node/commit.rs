@@ -136,6 +136,7 @@ impl Replica {
         if segments.is_empty() {
             return;
         }
+        self.close_overdue(&segments);
         let published = Arc::new(Published { segments, decided: self.now.instant });
         for shard in 0..self.options.shards {
             self.actions.push_back(Action::ToShard(shard, ToShard::Published(published.clone())));

@@ -218,6 +218,7 @@ impl Replica {
         self.flush_links();
         self.flush_learner(now);
         self.measure_forwarded();
+        self.update_lease();
     }
 
     /// The deadline for the next tick, in addition to the periodic ones.

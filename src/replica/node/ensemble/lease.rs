@@ -5,6 +5,7 @@
 //! clock, and delays answers after it has expired until it is renewed or the member steps down.
 
 use super::{Ensemble, Role};
+use crate::replica::batch::{ReplyKind, Segment};
 use crate::replica::event::Now;
 use crate::replica::node::Replica;
 use crate::time::Instant;
@@ -13,11 +14,34 @@ impl Replica {
     /// Until when this server may answer reads and pings without hearing from its leader or quorum. A standalone server
     /// has no limit. A member without a leader has no lease, and needs none in read-only mode.
     pub fn serves_until(&self) -> Instant {
-        match self.ensemble.as_deref().map(|ensemble| &ensemble.role) {
-            None => Instant(u64::MAX),
-            Some(Role::Leading(leading)) if leading.is_established => leading.zab.serves_until(),
-            Some(Role::Following(following)) if following.is_serving => following.zab.serves_until(),
-            Some(_) => Instant(0),
+        self.ensemble.as_deref().map_or(Instant(u64::MAX), |ensemble| ensemble.lease)
+    }
+
+    /// Updates the lease at the end of a turn. It is not extended while a reconfiguration holds back committed
+    /// transactions, because they may end sessions.
+    pub(in crate::replica) fn update_lease(&mut self) {
+        let Some(ensemble) = self.ensemble.as_deref_mut() else { return };
+        let confirmed = match &ensemble.role {
+            Role::Leading(leading) if leading.is_established => leading.zab.serves_until(),
+            Role::Following(following) if following.is_serving => following.zab.serves_until(),
+            _ => Instant(0),
+        };
+        let holds_back = || self.in_flight.iter().any(|batch| batch.awaits_configuration && batch.last.is_none());
+        if confirmed <= ensemble.lease || !holds_back() {
+            ensemble.lease = confirmed;
+        }
+    }
+
+    /// After a gap in the lease, the sessions that end in `segments` may have ended long ago. Their connections are
+    /// closed without the pending responses.
+    pub(in crate::replica) fn close_overdue(&mut self, segments: &[Segment]) {
+        if self.now.instant <= self.serves_until() || self.is_read_only() {
+            return;
+        }
+        for reply in segments.iter().flat_map(|segment| &segment.replies).flatten() {
+            if matches!(reply.kind, ReplyKind::Close | ReplyKind::Last(_)) {
+                self.turn_away(reply.connection);
+            }
         }
     }
 

@@ -148,6 +148,8 @@ pub(super) struct Ensemble {
     pub(super) designated: Option<ServerId>,
     /// Whether it has logged in this election which voters it is waiting for.
     has_told_wait: bool,
+    /// See [`Replica::serves_until`].
+    lease: Instant,
     /// Whether it has logged that its current lease has expired.
     has_logged_expiry: bool,
     full_disk: FullDisk,
@@ -284,6 +286,7 @@ impl Replica {
             leaves: None,
             designated: None,
             has_told_wait: false,
+            lease: Instant(0),
             has_logged_expiry: false,
             full_disk: FullDisk::default(),
             refusal: None,
