@@ -42,7 +42,8 @@ impl World {
             Fault::Pause => {
                 let tick = u64::from(self.plan.tick_ms) * 1000;
                 let long = if self.random.one_in(2) { tick } else { 30 * tick };
-                self.servers[victim].paused_until = self.now + self.random.below(long);
+                let until = self.now + self.random.below(long);
+                self.pause_until(victim, until);
             }
             Fault::Partition => {
                 let group: Vec<bool> = self.servers.iter().map(|_| self.random.one_in(2)).collect();
@@ -292,7 +293,7 @@ impl World {
             own.device.set_capacity(full.contains(&server).then(|| own.device.used()));
             own.device.fail_write(u64::MAX / 2);
             own.device.fail_sync(u64::MAX / 2);
-            own.paused_until = own.paused_until.min(self.now);
+            self.pause_until(server, self.now);
             if is_healed {
                 self.start_later(server);
             } else {

@@ -57,6 +57,7 @@ const LATER: &[u64] = &[
     2349,   // The same after the session had ended.
     11251,  // The leader dropped a `sync` of a removed member, which then matched later answers wrongly.
     30066,  // A reconfiguration held back the end of a session, and the lease was renewed meanwhile.
+    40719,  // Simulator: a server resumed early, but its timers did not.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

@@ -28,6 +28,17 @@ impl<T> Queue<T> {
         self.heap.push(Reverse((key, slot)));
     }
 
+    /// Moves the chosen events from one time to another.
+    pub fn reschedule(&mut self, from: u64, to: u64, is_chosen: impl Fn(&T) -> bool) {
+        let mut keys = std::mem::take(&mut self.heap).into_vec();
+        for Reverse(((at, _), slot)) in &mut keys {
+            if *at == from && self.slots[*slot].as_ref().is_some_and(&is_chosen) {
+                *at = to;
+            }
+        }
+        self.heap = keys.into();
+    }
+
     /// Removes the first event, unless it is due after `end`.
     pub fn pop_until(&mut self, end: u64) -> Option<(Key, T)> {
         self.heap.peek().filter(|Reverse(((at, _), _))| *at <= end)?;

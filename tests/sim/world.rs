@@ -330,6 +330,15 @@ impl World {
         self.queue.insert((self.now + delay, self.moment), due);
     }
 
+    /// Sets the end of a server's pause. If that shortens the pause, the postponed events move, too. Otherwise the
+    /// process would handle new events while its timers still stand still (seed 40719).
+    pub fn pause_until(&mut self, server: usize, until: u64) {
+        let before = std::mem::replace(&mut self.servers[server].paused_until, until);
+        if until < before {
+            self.queue.reschedule(before, until, |due| due.process(&self.network).is_some_and(|(of, _)| of == server));
+        }
+    }
+
     pub fn check(&mut self, verdict: Result<(), String>) {
         if let Err(violation) = verdict
             && self.violation.is_none()
