@@ -58,6 +58,7 @@ const LATER: &[u64] = &[
     11251,  // The leader dropped a `sync` of a removed member, which then matched later answers wrongly.
     30066,  // A reconfiguration held back the end of a session, and the lease was renewed meanwhile.
     40719,  // Simulator: a server resumed early, but its timers did not.
+    6450,   // Only the new members had logged a reconfiguration, and no leader could win against them.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

@@ -188,8 +188,20 @@ impl Leader {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
             && self.options.is_committed_quorum(&electing)
-            && self.options.is_in_every_quorum(&self.electing);
+            && (self.options.is_in_every_quorum(&self.electing) || self.lacks_proposal());
         self.has_quorum(&self.electing) || may_overrule && self.has_quorum(self.electing.union(&self.ahead))
+    }
+
+    /// Whether this leader's history ends before the record of the proposed configuration, in the same epoch.
+    ///
+    /// If a quorum of the committed configuration has no more than that, it has acknowledged neither the record nor a
+    /// later leader. So the proposal never took effect, and its members cannot have committed anything on their own.
+    fn lacks_proposal(&self) -> bool {
+        let proposal = Zxid(self.options.newest().version);
+        proposal.0 > self.options.membership.version
+            && proposal.counter() > 0
+            && self.summary.current == proposal.epoch()
+            && self.summary.last < proposal
     }
 
     /// With a quorum of ACKEPOCH the leader's history is that of the new epoch.

@@ -242,6 +242,30 @@ fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
     }
 }
 
+/// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration. They may have committed more on
+/// their own, but only if the old quorum has acknowledged the proposal or a later leader.
+#[test]
+fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal() {
+    let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
+    for (version, of_2, wins) in
+        [("400000008", 7, true), ("400000008", 8, false), ("400000007", 7, false), ("300000008", 7, false)]
+    {
+        let last_seen = Some(Arc::new(Membership::parse_text(&format!("{text}{version}")).unwrap()));
+        let options = Options { last_seen, is_counted: true, ..options() };
+        let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
+        let learners = [(A, 2, of_2), (B, 4, 9), (C, 5, 9)];
+        for (link, server, _) in learners {
+            leader.link_opened(NOW, link);
+            feed(&mut leader, link, follower_info(server, 4));
+        }
+        leader.epochs_saved(NOW, EPOCH, Epoch(4));
+        for (link, _, last) in learners {
+            feed(&mut leader, link, ack_epoch(4, zxid(4, last)));
+        }
+        assert_eq!(leader.phase() == LeaderPhase::SavingCurrent, wins, "{version} {of_2}");
+    }
+}
+
 /// Half of four voters is in every quorum, and still too few: they may not know the newest configuration.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
