@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from apache import CONFIG, START_SECONDS_MAX, Host, releases
 from client import NO_NODE, Client, Gone, Refused  # noqa: E402  (apache.py has set the path)
-from compare import HASH_EVERY, LOCAL, read_acls, read_tree  # noqa: E402
+from compare import HASH_EVERY, LOCAL, Different, read_acls, read_tree  # noqa: E402
 from frames import Op, path_version, session_password  # noqa: E402
 from servers import four_letters  # noqa: E402
 
@@ -29,6 +29,8 @@ READER_SESSION_MS = 600_000
 EXPIRY_TOLERANCE_S = 8.0
 RECONNECTS = 3
 DIFFERENCES_MAX = 8
+# ZOOKEEPER-3306: a snapshot may name an access control list that its table does not have yet. Apache's server cannot read it again.
+OWN_FAULT = "Failed to fetch acls for"
 
 
 @dataclass
@@ -72,6 +74,12 @@ def outcome(kind, folder, config=None, *, user=None, seconds_max=START_SECONDS_M
             log = host.log_tail(200_000)
             return Refusal(last_error(log), log[-4000:])
         return read_state(host, begin)
+    except Different:
+        # Without a log to replay, Apache starts from such a snapshot, and fails only when a client reads the znode.
+        log = host.log_tail(200_000)
+        if kind == "zoo" or OWN_FAULT not in log:
+            raise
+        return Refusal(f"{OWN_FAULT} a znode", log[-4000:])
     finally:
         host.kill()
 
