@@ -333,8 +333,8 @@ pub struct Shift {
 }
 
 impl Shift {
-    /// A task yields after running this long.
-    const MAX: Duration = Duration::from_millis(1);
+    /// A task yields after running this long. With 1 ms, the yields cost 7 % of the pipelined writes.
+    const MAX: Duration = Duration::from_millis(8);
 
     /// Adds `duration` to the run time and yields if that reaches the limit. Returns whether it yielded.
     pub async fn worked(&mut self, duration: Duration) -> bool {
