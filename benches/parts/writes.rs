@@ -10,7 +10,7 @@ use zoo_server::replica::batch::ReplyKind;
 use zoo_server::replica::event::{Action, Event, Now, Options};
 use zoo_server::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, ToShard, Write};
 use zoo_server::session::{Sessions, first_id};
-use zoo_server::storage::core::{self, Command, LogCore, Report};
+use zoo_server::storage::core::{self, LogCore, Report};
 use zoo_server::storage::disk::Disk;
 use zoo_server::storage::recovery;
 use zoo_server::time::Instant;
@@ -128,7 +128,7 @@ impl Writes {
             while let Some(action) = self.replica.poll_action() {
                 idle = false;
                 match action {
-                    Action::Append(batch) => self.core.handle(Command::Append(batch)),
+                    Action::Log(command) => self.core.handle(command),
                     Action::ToShard(_, message) => self.published(message),
                     _ => panic!("a server that stands alone asked for something else"),
                 }
@@ -141,12 +141,8 @@ impl Writes {
             }
             while let Some(report) = self.core.poll_report() {
                 idle = false;
-                let event = match report {
-                    Report::Durable { through, .. } => Event::LogDurable(through),
-                    Report::Room { admit_through, full } => Event::LogRoom { admit_through, full },
-                    other => panic!("the log said {other:?}"),
-                };
-                self.replica.handle(now(), event);
+                assert!(matches!(report, Report::Durable { .. } | Report::Room { .. }), "the log reported {report:?}");
+                self.replica.handle(now(), Event::Log(report));
             }
             self.replica.settle(now());
             if idle {

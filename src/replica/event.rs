@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::message::{ShardBatch, ToShard};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::quorum::Membership;
-use crate::storage::epochs::EpochChange;
-use crate::storage::log::Batch;
+use crate::storage::core::{Command, Report};
+use crate::storage::recovery::Recovered;
 use crate::time::{Instant, WallTime};
 use crate::tree::{Tree, Version};
 pub use crate::zab::{LearnerRank, LinkId};
@@ -30,7 +30,7 @@ pub struct Options {
     pub container_check_interval_ms: u64,
     /// How many of them may be removed in a minute (`znode.container.maxPerMinute`).
     pub containers_per_minute_max: u32,
-    /// Random seed, used for example to stagger snapshots.
+    /// Random seed, used to stagger snapshots and to derive the ids of new logs.
     pub seed: u64,
 }
 
@@ -51,17 +51,10 @@ pub struct DialId(pub u32);
 pub enum Event {
     /// Messages from a shard.
     Shard(ShardBatch),
-    /// All records up to this one are durable.
-    LogDurable(Zxid),
-    /// The log guarantees space for batches while their total cost since server start does not exceed `admit_through`.
-    LogRoom {
-        /// The limit for the total cost, in bytes.
-        admit_through: u64,
-        /// Whether the disk currently has no space beyond that.
-        full: bool,
-    },
-    /// A snapshot is written and durable.
-    SnapshotDone(Zxid),
+    /// A report from the log core.
+    Log(Report),
+    /// The state at the end of the truncated log. The caller reads it back after [`Report::Truncated`].
+    Reloaded(Box<Reloaded>),
     /// A timer event, sent several times per tick.
     Tick,
 
@@ -69,18 +62,6 @@ pub enum Event {
     Configured,
     /// The configurations could not be saved. A restart would use the previous ones.
     ConfigureFailed,
-    /// The epochs are durable ([`Action::SaveEpochs`]).
-    EpochsSaved,
-    /// There was no disk space for the epochs. The previous ones remain.
-    EpochsFailed,
-    /// The log was truncated, and this is the state at its new end ([`Action::Truncate`]).
-    Truncated(Box<Reloaded>),
-    /// The data before the truncation point is no longer available. Nothing was changed.
-    TruncateImpossible,
-    /// The leader's snapshot is durable and has replaced the local state ([`Action::Install`]).
-    Installed(Zxid),
-    /// There was no disk space for the leader's snapshot. The disk is unchanged.
-    InstallFailed(Zxid),
 
     /// A vote arrived on the election port.
     Notification {
@@ -121,17 +102,16 @@ pub struct Reloaded {
     pub sessions: BTreeMap<SessionId, i32>,
 }
 
+impl From<Recovered> for Reloaded {
+    fn from(recovered: Recovered) -> Self {
+        Self { tree: recovered.tree, sessions: recovered.sessions }
+    }
+}
+
 /// An operation that the caller performs for the replica.
 pub enum Action {
-    /// Append these records to the log, as one group commit.
-    Append(Batch),
-    /// Write a snapshot of this version, with the sessions of the same moment. The log is durable through it.
-    Snapshot {
-        /// The tree.
-        version: Version,
-        /// Sessions and their timeouts in milliseconds.
-        sessions: Vec<(SessionId, i32)>,
-    },
+    /// Pass this command to the log core, and its reports back as [`Event::Log`].
+    Log(Command),
     /// Send a message to a shard.
     ToShard(usize, ToShard),
 
@@ -142,20 +122,6 @@ pub enum Action {
         committed: Arc<Membership>,
         /// A newer proposed configuration, if there is one.
         last_seen: Option<Arc<Membership>>,
-    },
-    /// Save the epochs durably, leaving `None` fields unchanged. Answer each with [`Event::EpochsSaved`], in order.
-    SaveEpochs(EpochChange),
-    /// Truncate the log after this zxid and reload the state. Answer with [`Event::Truncated`].
-    Truncate(Zxid),
-    /// Replace the stored state with the leader's snapshot. Answer with [`Event::Installed`].
-    Install {
-        /// The tree.
-        version: Version,
-        /// Sessions and their timeouts in milliseconds.
-        sessions: Vec<(SessionId, i32)>,
-        /// Whether the snapshot contains none of this server's data. If so, the storage keeps the current files instead
-        /// of those replaced earlier.
-        is_foreign: bool,
     },
 
     /// Send a vote, connecting first if necessary. It replaces an unsent vote for the same server. Resend it after a
@@ -195,8 +161,6 @@ pub enum Action {
     },
     /// Report [`Event::LinkSent`] when the kernel has taken everything that was sent to this learner before.
     TellWhenSent(LinkId),
-    /// Keep the log after this zxid for learners, as far as space allows. `None`: no learner needs it.
-    KeepLog(Option<Zxid>),
     /// Close a learner's connection after sending its queued data.
     CloseLink(LinkId),
     /// Look up the addresses that the configuration names for this server. [`Event::MemberAddresses`] answers soon, even without a name server.
@@ -207,4 +171,15 @@ pub enum Action {
     ToLeader(DialId, Vec<u8>),
     /// Close the connection to the leader, and report no more events for it.
     HangUp(DialId),
+}
+
+#[cfg(test)]
+impl Event {
+    pub(super) fn durable(through: Zxid) -> Self {
+        Self::Log(Report::Durable { through, took: crate::storage::disk::Took::default() })
+    }
+
+    pub(super) fn room(admit_through: u64, full: bool) -> Self {
+        Self::Log(Report::Room { admit_through, full })
+    }
 }

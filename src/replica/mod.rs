@@ -2,9 +2,9 @@
 //! disk or thread. The server runs it on one executor, and the simulator runs the same code from a seed.
 //!
 //! ```text
-//!  shards ──ShardBatch──▶ ┌─────────── Replica ───────────┐ ──Append, Snapshot──▶ log core
+//!  shards ──ShardBatch──▶ ┌─────────── Replica ───────────┐ ──Command──▶ log core
 //!                         │ pipeline: tree, sessions      │
-//!  log core ──LogReport─▶ │ open batch ▶ in flight ▶ out  │ ──ToShard──▶ shards
+//!  log core ───Report───▶ │ open batch ▶ in flight ▶ out  │ ──ToShard──▶ shards
 //!  peers ──votes, bytes─▶ │ election, leader or learner   │ ──votes, bytes──▶ peers
 //!                         └───────────────────────────────┘
 //! ```

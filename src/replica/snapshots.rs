@@ -20,7 +20,8 @@ pub(super) struct SnapshotTrigger {
     txns: u64,
     bytes: u64,
     txns_at: u64,
-    bytes_at: u64,
+    /// Picks the threshold for bytes within its range, which changes with `snapshot_len`.
+    bytes_draw: u64,
     random: u64,
 }
 
@@ -28,8 +29,16 @@ impl SnapshotTrigger {
     /// Fires after between half of and all of `txns_max` transactions or `bytes_max` bytes, or fewer if snapshots are small (0: no limit in
     /// bytes).
     pub(super) fn new(txns_max: u64, bytes_max: u64, seed: u64) -> Self {
-        let mut trigger =
-            Self { txns_max, bytes_max, snapshot_len: 0, txns: 0, bytes: 0, txns_at: 0, bytes_at: 0, random: seed | 1 };
+        let mut trigger = Self {
+            txns_max,
+            bytes_max,
+            snapshot_len: 0,
+            txns: 0,
+            bytes: 0,
+            txns_at: 0,
+            bytes_draw: 0,
+            random: seed | 1,
+        };
         trigger.reset();
         trigger
     }
@@ -41,7 +50,7 @@ impl SnapshotTrigger {
     }
 
     pub(super) fn is_due(&self) -> bool {
-        self.txns > self.txns_at || (self.bytes_max > 0 && self.bytes > self.bytes_at)
+        self.txns > self.txns_at || (self.bytes_max > 0 && self.bytes > self.bytes_at())
     }
 
     /// Makes a snapshot due at once, because the last one was abandoned.
@@ -52,7 +61,6 @@ impl SnapshotTrigger {
     /// A snapshot of this size was written.
     pub(super) fn written(&mut self, snapshot_len: u64) {
         self.snapshot_len = snapshot_len;
-        self.draw_bytes();
     }
 
     /// Resets the counters and draws new thresholds.
@@ -60,12 +68,12 @@ impl SnapshotTrigger {
         self.txns = 0;
         self.bytes = 0;
         self.txns_at = self.txns_max / 2 + self.draw(self.txns_max / 2);
-        self.draw_bytes();
+        self.bytes_draw = self.draw(u64::MAX);
     }
 
-    fn draw_bytes(&mut self) {
+    fn bytes_at(&self) -> u64 {
         let bytes_max = self.bytes_max.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN));
-        self.bytes_at = bytes_max / 2 + self.draw(bytes_max / 2);
+        bytes_max / 2 + self.bytes_draw.checked_rem(bytes_max / 2).unwrap_or(0)
     }
 
     /// A number below `bound` (0 if that is 0), by xorshift: only the spread matters.

@@ -4,12 +4,11 @@
 //! Shards have no listeners of their own: the kernel would assign connections by hash, which can spread a hundred
 //! sessions very unevenly.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -33,37 +32,6 @@ const FILES_RESERVED: u64 = 128;
 
 /// Minimum time between two warnings about clients rejected for lack of file descriptors.
 const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
-
-/// Connection counts by client address. Updated when a connection opens or closes, never per request.
-#[derive(Debug, Default)]
-pub(super) struct PerAddress {
-    /// Each port is counted separately, as in Apache ZooKeeper.
-    counts: Mutex<BTreeMap<(IpAddr, bool), u32>>,
-}
-
-impl PerAddress {
-    /// Counts a new connection. Returns false if the address already has `max` connections (0: no limit).
-    fn enter(&self, address: IpAddr, door: Door, max: u32) -> bool {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = counts.entry((address, door == Door::Secure)).or_insert(0);
-        if max > 0 && *count >= max {
-            return false;
-        }
-        *count += 1;
-        true
-    }
-
-    pub(super) fn leave(&self, address: IpAddr, door: Door) {
-        let key = (address, door == Door::Secure);
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = counts.get_mut(&key) {
-            *count -= 1;
-            if *count == 0 {
-                counts.remove(&key);
-            }
-        }
-    }
-}
 
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
@@ -315,6 +283,7 @@ mod tests {
     use crate::rt::executor;
     use crate::rt::inbox;
     use crate::rt::socket::Stream;
+    use crate::server::per_address::PerAddress;
 
     /// Timeout for every step of these tests.
     const LIMIT: Duration = Duration::from_secs(20);

@@ -10,10 +10,16 @@ use std::path::{Path, PathBuf};
 use crate::rt::inbox::{Sender, TrySendError};
 use crate::rt::scratch::Scratch;
 
-use super::learner_stream::Piece;
-
 /// How much is read back at once.
 const READ_BYTES: usize = 1 << 20;
+
+/// Output of a stream's thread. If it ends without [`Piece::End`], it has failed.
+pub(super) enum Piece {
+    /// Sent as they are.
+    Bytes(Vec<u8>),
+    /// The end of this stream.
+    End,
+}
 
 /// Why a stream ends early.
 #[derive(Debug)]

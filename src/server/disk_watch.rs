@@ -2,9 +2,11 @@
 //!
 //! The log thread may be blocked in a system call for minutes and cannot log. So it stores when each disk operation began ([`DiskWatch`]),
 //! and the replica checks this at every tick ([`HangWatch`]). The log thread itself reports operations that have ended
-//! ([`SlowOperations`]). Each slow operation counts once in `zk_fsync_threshold_exceed_count`.
+//! ([`SlowOperations`]). Only the replica counts them for `zk_fsync_threshold_exceed_count`. Operations that overlap in time count
+//! once, because one stall of the disk delays all of them.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::ids::Zxid;
@@ -15,13 +17,11 @@ use crate::time::Instant;
 /// Minimum time between two warnings, because a slow disk is slow for every batch.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
-/// The state of the log thread's disk. It is only used for warnings, so the two values need no memory ordering.
+/// The state of the log thread's disk. It is only used for warnings, so it needs no memory ordering.
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {
     /// When the current disk operation began; 0 if there is none.
     since: AtomicU64,
-    /// The replica has counted that operation.
-    is_counted: AtomicBool,
 }
 
 impl DiskWatch {
@@ -29,27 +29,24 @@ impl DiskWatch {
     pub(super) fn works_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
     }
-
-    /// Called when a slow operation ends. Returns whether it still has to be counted.
-    fn is_new(&self) -> bool {
-        !self.is_counted.swap(false, Ordering::Relaxed)
-    }
 }
 
-/// The replica's side: looks for operations that do not end.
+/// The replica's side: looks for operations that do not end, and decides which operations count.
 #[derive(Debug)]
 pub(super) struct HangWatch {
     threshold: Duration,
     /// The last operation with a warning, and after how long it gets the next one.
     told: Option<(u64, Duration)>,
+    /// Operations that began before this instant belong to a stall that was counted.
+    counted_until: Instant,
 }
 
 impl HangWatch {
     pub(super) fn new(threshold: Duration) -> Self {
-        Self { threshold, told: None }
+        Self { threshold, told: None, counted_until: Instant::default() }
     }
 
-    /// Logs an operation that is too slow, and again after twice as long. Returns whether it is a new one, to be counted.
+    /// Logs an operation that is too slow, and again after twice as long. Returns whether it is to be counted.
     pub(super) fn look(&mut self, disk: &DiskWatch, now: Instant) -> bool {
         let since = disk.since.load(Ordering::Relaxed);
         let lasts = now.since(Instant(since));
@@ -66,10 +63,14 @@ impl HangWatch {
             lasts_ms = lasts.as_millis() as u64,
             "a disk operation has not finished, writes are waiting: the disk hangs or is overloaded"
         );
-        if told.is_none() {
-            disk.is_counted.store(true, Ordering::Relaxed);
-        }
-        told.is_none()
+        self.note_slow(Instant(since)..now)
+    }
+
+    /// Notes that an operation was slow during `span`. Returns whether it is to be counted.
+    pub(super) fn note_slow(&mut self, span: Range<Instant>) -> bool {
+        let is_new = span.start >= self.counted_until;
+        self.counted_until = self.counted_until.max(span.end);
+        is_new
     }
 }
 
@@ -79,8 +80,8 @@ pub(super) struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// Duration of the last slow step, unless a slow write explains it.
-    step: Option<Duration>,
+    /// The last slow step, unless a slow write explains it.
+    step: Option<Range<Instant>>,
 }
 
 impl SlowOperations {
@@ -93,14 +94,15 @@ impl SlowOperations {
         took.as_millis() > self.threshold.as_millis()
     }
 
-    /// Called when a batch is durable. Returns whether it was too slow and is to be counted.
-    pub(super) fn written(&mut self, disk: &DiskWatch, took: Took, through: Zxid) -> bool {
+    /// Called when a batch is durable. Returns when its write began and ended if it was too slow.
+    pub(super) fn written(&mut self, took: Took, through: Zxid) -> Option<Range<Instant>> {
         let (write, sync) = (took.write.unwrap_or_default(), took.sync.unwrap_or_default());
         if !self.is_above(write + sync) {
-            return false;
+            return None;
         }
+        let now = clock::now();
         self.step = None;
-        if let Some(unsaid) = self.may_say() {
+        if let Some(unsaid) = self.take_warning() {
             tracing::warn!(
                 target: "storage",
                 write_ms = write.as_millis() as u64,
@@ -111,33 +113,33 @@ impl SlowOperations {
                 "writing and syncing the log took longer than fsync.warningthresholdms, delaying writes: is the disk shared?"
             );
         }
-        disk.is_new()
+        Some(now - (write + sync)..now)
     }
 
-    /// Records the duration of a step of the log core, which may have blocked on the disk.
-    pub(super) fn stepped(&mut self, took: Duration) {
-        if self.is_above(took) {
-            self.step = Some(took);
+    /// Records a step of the log core, which may have blocked on the disk.
+    pub(super) fn stepped(&mut self, span: Range<Instant>) {
+        if self.is_above(span.end.since(span.start)) {
+            self.step = Some(span);
         }
     }
 
-    /// Called when no write is under way. Returns whether another operation was too slow: a new segment, epochs or file names.
-    pub(super) fn settled(&mut self, disk: &DiskWatch) -> bool {
-        let Some(took) = self.step.take() else { return false };
-        if let Some(unsaid) = self.may_say() {
+    /// Called when no write is under way. Returns another operation that was too slow: a new segment, epochs or file names.
+    pub(super) fn settled(&mut self) -> Option<Range<Instant>> {
+        let span = self.step.take()?;
+        if let Some(unsaid) = self.take_warning() {
             tracing::warn!(
                 target: "storage",
-                took_ms = took.as_millis() as u64,
+                took_ms = span.end.since(span.start).as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
                 others_since_the_last_warning = unsaid,
                 "a disk operation of the log (new segment, epochs or file names) took longer than fsync.warningthresholdms"
             );
         }
-        disk.is_new()
+        Some(span)
     }
 
     /// The number of slow operations without a warning since the last one, if the next warning is due.
-    fn may_say(&mut self) -> Option<u64> {
+    fn take_warning(&mut self) -> Option<u64> {
         let now = clock::now();
         if now < self.quiet_until {
             self.unsaid += 1;
@@ -156,7 +158,7 @@ mod tests {
 
     #[test]
     fn writes_and_syncs_above_the_threshold_are_slow_and_told_once_in_a_while() {
-        let (disk, mut slow) = (DiskWatch::default(), SlowOperations::new(20 * MS));
+        let mut slow = SlowOperations::new(20 * MS);
         let took = |write: u64, sync: Option<u64>| Took {
             write: Some(Duration::from_micros(write)),
             sync: sync.map(Duration::from_micros),
@@ -169,41 +171,60 @@ mod tests {
             (took(0, Some(21_000)), true),
         ];
         for (took, is_slow) in cases {
-            assert_eq!(slow.written(&disk, took, Zxid(1)), is_slow, "{took:?}");
+            assert_eq!(slow.written(took, Zxid(1)).is_some(), is_slow, "{took:?}");
         }
         assert_eq!(slow.unsaid, 0, "the first is logged at once");
         for hangs_in_the_write in [took(50_000, Some(100)), took(50_000, None), took(11_000, Some(11_000))] {
-            assert!(slow.written(&disk, hangs_in_the_write, Zxid(2)));
+            assert!(slow.written(hangs_in_the_write, Zxid(2)).is_some());
         }
         assert_eq!(slow.unsaid, 3, "those that follow within a second are counted");
         slow.quiet_until = Instant::default();
-        assert!(slow.written(&disk, took(0, Some(50_000)), Zxid(3)));
+        assert!(slow.written(took(0, Some(50_000)), Zxid(3)).is_some());
         assert_eq!(slow.unsaid, 0, "and told with the next");
     }
 
     #[test]
     fn an_operation_that_does_not_end_is_told_and_counted_once() {
-        let (disk, mut hangs, mut slow) = (DiskWatch::default(), HangWatch::new(20 * MS), SlowOperations::new(20 * MS));
+        let (disk, mut hangs) = (DiskWatch::default(), HangWatch::new(20 * MS));
         let begun = Instant(5_000_000);
         assert!(!hangs.look(&disk, begun), "nothing is under way");
         disk.works_since(Some(begun));
         assert!(!hangs.look(&disk, begun + 20 * MS));
         assert!(hangs.look(&disk, begun + 21 * MS));
         assert!(!hangs.look(&disk, begun + 60_000 * MS), "it is logged again, and not counted");
-        let took = Took { write: Some(60_000 * MS), sync: None };
-        assert!(!slow.written(&disk, took, Zxid(1)), "it was counted while it lasted");
-        assert!(slow.written(&disk, took, Zxid(2)), "the next one was not");
+        let ended = begun + 60_001 * MS;
+        assert!(!hangs.note_slow(begun..ended), "it was counted while it lasted");
+        assert!(hangs.note_slow(ended..ended + 30 * MS), "the next one was not");
+    }
+
+    /// A step blocks while an earlier write is in flight. The replica can see either of them first.
+    #[test]
+    fn operations_that_share_a_stall_count_once_in_any_order() {
+        let (write, step) = (Instant(5_000_000), Instant(5_000_300));
+        let ended = step + 4000 * MS;
+        for (first, second) in [(write, step), (step, write)] {
+            for looks_before_the_end in [false, true] {
+                let (disk, mut hangs) = (DiskWatch::default(), HangWatch::new(20 * MS));
+                disk.works_since(Some(first));
+                let early = looks_before_the_end && hangs.look(&disk, first + 500 * MS);
+                let reported = hangs.note_slow(first..ended);
+                disk.works_since(Some(second));
+                let counted = [early, reported, hangs.look(&disk, ended + MS), hangs.note_slow(second..ended + 2 * MS)];
+                assert_eq!(counted.iter().filter(|counts| **counts).count(), 1, "{counted:?}");
+            }
+        }
     }
 
     #[test]
     fn what_is_no_write_counts_when_no_write_explains_it() {
-        let (disk, mut slow) = (DiskWatch::default(), SlowOperations::new(20 * MS));
-        slow.stepped(20 * MS);
-        assert!(!slow.settled(&disk));
-        slow.stepped(30 * MS);
-        assert!(slow.settled(&disk) && !slow.settled(&disk));
-        slow.stepped(30 * MS);
-        assert!(slow.written(&disk, Took { write: Some(30 * MS), sync: None }, Zxid(1)));
-        assert!(!slow.settled(&disk), "it was that write");
+        let mut slow = SlowOperations::new(20 * MS);
+        let lasting = |ms| Instant(1)..Instant(1) + ms * MS;
+        slow.stepped(lasting(20));
+        assert_eq!(slow.settled(), None);
+        slow.stepped(lasting(30));
+        assert_eq!([slow.settled(), slow.settled()], [Some(lasting(30)), None]);
+        slow.stepped(lasting(30));
+        assert!(slow.written(Took { write: Some(30 * MS), sync: None }, Zxid(1)).is_some());
+        assert_eq!(slow.settled(), None, "it was that write");
     }
 }

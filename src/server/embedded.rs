@@ -512,7 +512,7 @@ impl Client {
 mod tests {
     use super::*;
     use crate::replica::message::{Ask, ConnectionId, Question, ShardBatch, ShardItem, Write};
-    use crate::server::shard::ToReplicaInbox;
+    use crate::server::messages::ToReplicaInbox;
 
     /// After a server thread panics, the next call reports it at once, and a restart recovers all acknowledged writes.
     fn lose<T>(part: &str, options: impl FnOnce(&mut Options), panic: impl FnOnce(&Server) -> T) {

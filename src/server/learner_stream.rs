@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+pub(super) use super::backlog::Piece;
 use super::backlog::{Backlog, Ended};
 use crate::ids::Zxid;
 use crate::replica::LearnerRank;
@@ -36,14 +37,6 @@ const fn streams_max(rank: LearnerRank) -> usize {
         LearnerRank::Observer => STREAMS_MAX / 2,
         LearnerRank::Stranger => STREAMS_MAX / 4,
     }
-}
-
-/// Output of the thread. If it ends without [`Piece::End`], it has failed.
-pub(super) enum Piece {
-    /// Sent as they are.
-    Bytes(Vec<u8>),
-    /// The end of this stream.
-    End,
 }
 
 /// Starts a stream. Returns `None` if too many are running, and the caller retries later. Fails if no thread can be

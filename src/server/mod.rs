@@ -6,7 +6,9 @@
 //! | [`node`] | starting and stopping a whole server |
 //! | `shard/` | one executor's share of the clients |
 //! | `acceptor` | accepts connections and assigns them to shards |
-//! | `replica_shell` | the executor that runs the replica |
+//! | `per_address` | counts connections by client address |
+//! | `messages` | the messages to the replica and the log thread |
+//! | `replica_shell/` | the executor that runs the replica |
 //! | `meters/` | metrics of the write path, on the replica's executor |
 //! | `peers/` | the other servers of the ensemble, on the replica's executor |
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
@@ -21,10 +23,12 @@ mod disk_watch;
 pub mod embedded;
 mod learner_stream;
 mod log_thread;
+mod messages;
 mod meters;
 pub mod node;
 pub mod options;
 mod peers;
+mod per_address;
 mod replica_shell;
 mod shard;
 mod storage_folder;

@@ -32,11 +32,12 @@ use crate::zab::{History, HistoryOptions};
 
 use super::acceptor::{Doorman, Limits};
 use super::disk_watch::DiskWatch;
-use super::log_thread::{self, Ended, LogMessage};
+use super::log_thread::{self, Ended};
+use super::messages::{LogMessage, ToReplicaInbox};
 use super::options::Options;
 use super::peers;
 use super::replica_shell::{self, EnsembleWiring, Recovery, Wiring};
-use super::shard::{self, Door, SharedCounts, ToReplicaInbox};
+use super::shard::{self, Door, SharedCounts};
 use super::storage_folder;
 
 /// Capacity of a shard's inbox. Messages are batches, so a small number is enough.

@@ -306,8 +306,14 @@ fn the_operator_is_told_how_long_everything_took() {
     assert!(ask(&server, "srvr").contains(&format!("/{}\nReceived", reads_max.max(writes_max))));
     assert!(told["zk_op_setData_latency_max"] >= told["zk_stage_sync_p50"], "a write takes longer than its sync");
 
-    assert_eq!(ask(&server, "srst"), "Server stats reset.\n");
-    let told = monitor(&server);
+    check_reset(&server, &clients[1]);
+    server.stop();
+}
+
+/// After `srst`, the latencies count only the requests that follow.
+fn check_reset(server: &Server, mut client: &TcpStream) {
+    assert_eq!(ask(server, "srst"), "Server stats reset.\n");
+    let told = monitor(server);
     let left: Vec<_> = told
         .iter()
         .filter(|(name, value)| {
@@ -317,11 +323,10 @@ fn the_operator_is_told_how_long_everything_took() {
     assert!(left.is_empty(), "{left:?}");
     let mut out = Vec::new();
     put_get(&mut out, 99);
-    (&clients[1]).write_all(&out).expect("sent");
-    receive(&clients[1]);
-    let told = monitor(&server);
+    client.write_all(&out).expect("sent");
+    receive(client);
+    let told = monitor(server);
     assert_eq!((told["zk_op_getData_latency_cnt"], told["zk_stage_answer_cnt"]), (1.0, 1.0));
-    server.stop();
 }
 
 #[test]

@@ -10,6 +10,7 @@
 //! A frame holds records of one kind, and the kinds appear in this order. So a reader knows all ACLs before the first
 //! znode, and can decode znode frames on several threads.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,18 +29,50 @@ const ZNODE: u8 = 3;
 const NULL_LEN: u32 = u32::MAX;
 
 /// Serializes one version of the tree and its sessions.
+///
+/// Creating it takes constant time. The thread that writes the snapshot collects the ACLs, which can be many.
 pub struct ImageSource {
-    walk: Walk,
-    info: SnapshotInfo,
-    sessions: std::vec::IntoIter<(SessionId, i32)>,
-    lists: std::vec::IntoIter<(AclId, Arc<AclEntry>)>,
-    scratch: Vec<u8>,
+    records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,
 }
 
 impl ImageSource {
     /// `sessions` holds the sessions and their timeouts as of the last transaction of `version`.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
+        Self { records: LazyCell::new(Box::new(|| Records::new(version, sessions))), is_foreign: false }
+    }
+
+    /// Sets whether this snapshot replaces an unrelated history. See [`SnapshotSource::is_of_another_history`].
+    pub fn over_another_history(self, is_foreign: bool) -> Self {
+        Self { is_foreign, ..self }
+    }
+}
+
+impl SnapshotSource for ImageSource {
+    fn info(&self) -> SnapshotInfo {
+        self.records.info
+    }
+
+    fn is_of_another_history(&self) -> bool {
+        self.is_foreign
+    }
+
+    fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32 {
+        self.records.fill(out, budget)
+    }
+}
+
+/// The records that have not been serialized yet.
+struct Records {
+    walk: Walk,
+    info: SnapshotInfo,
+    sessions: std::vec::IntoIter<(SessionId, i32)>,
+    lists: std::vec::IntoIter<(AclId, Arc<AclEntry>)>,
+    scratch: Vec<u8>,
+}
+
+impl Records {
+    fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         let lists = version.saved_acls();
         let (zxid, digest) = (version.zxid(), version.digest());
         let walk = Walk::new(version);
@@ -52,29 +85,7 @@ impl ImageSource {
             acls: lists.len() as u64,
             znodes: walk.left() as u64,
         };
-        Self {
-            walk,
-            info,
-            sessions: sessions.into_iter(),
-            lists: lists.into_iter(),
-            scratch: Vec::new(),
-            is_foreign: false,
-        }
-    }
-
-    /// Sets whether this snapshot replaces an unrelated history. See [`SnapshotSource::is_of_another_history`].
-    pub fn over_another_history(self, is_foreign: bool) -> Self {
-        Self { is_foreign, ..self }
-    }
-}
-
-impl SnapshotSource for ImageSource {
-    fn info(&self) -> SnapshotInfo {
-        self.info
-    }
-
-    fn is_of_another_history(&self) -> bool {
-        self.is_foreign
+        Self { walk, info, sessions: sessions.into_iter(), lists: lists.into_iter(), scratch: Vec::new() }
     }
 
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32 {

@@ -16,7 +16,7 @@ use zoo_server::replica::event::{Event, LinkId, Reloaded};
 use zoo_server::replica::message::Standing;
 use zoo_server::storage::StorageError;
 use zoo_server::storage::core::{Command, LogCore, Report};
-use zoo_server::storage::disk::Disk;
+use zoo_server::storage::disk::{Disk, Took};
 use zoo_server::storage::log::Batch;
 use zoo_server::storage::recovery;
 use zoo_server::storage::sim_disk::SimDisk;
@@ -39,7 +39,7 @@ impl World {
         process.withheld.push(batch);
         let delay = self.random.between(200_000, 3_000_000);
         self.at(delay, Due::Release { server, life });
-        self.tell_replica(server, Event::LogDurable(last));
+        self.tell_replica(server, durable(last));
     }
 
     pub fn release(&mut self, server: usize) {
@@ -73,7 +73,7 @@ impl World {
         match truncated(&mut copy, storage, &options, to) {
             Ok(Some(reloaded)) => {
                 self.trace(|| format!("server {server} does not truncate its log to {to}"));
-                self.tell_replica(server, Event::Truncated(Box::new(reloaded)));
+                self.tell_replica(server, Event::Reloaded(Box::new(reloaded)));
             }
             Ok(None) | Err(_) => {
                 self.ledger.truths[server].truncating = Some(to);
@@ -99,6 +99,11 @@ impl World {
         // A state is no packet, and stays as it is.
         if out.len() <= bytes.len() && reader.take_rest().is_empty() { out } else { bytes }
     }
+}
+
+/// A forged report that the log is durable.
+pub fn durable(through: Zxid) -> Event {
+    Event::Log(Report::Durable { through, took: Took::default() })
 }
 
 fn is_record(kind: PacketType) -> bool {
@@ -131,7 +136,7 @@ fn truncated(
             match report {
                 Report::Truncated { .. } => {
                     let (_, recovered) = recovery::reload(core, disk, options, &mut |_| {})?;
-                    return Ok(Some(Reloaded { tree: recovered.tree, sessions: recovered.sessions }));
+                    return Ok(Some(recovered.into()));
                 }
                 Report::TruncateImpossible { .. } | Report::Failed(_) => return Ok(None),
                 _ => {}

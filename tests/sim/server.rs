@@ -17,14 +17,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zoo_server::ids::{Epoch, SessionId, Zxid};
 use zoo_server::pipeline::{self, Pipeline};
 use zoo_server::replica::Replica;
-use zoo_server::replica::event::{Action, DialId, Event, LinkId, Options, Reloaded};
+use zoo_server::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_server::replica::message::{Standing, ToShard};
 use zoo_server::session::{Sessions, first_id};
 use zoo_server::storage::StorageError;
 use zoo_server::storage::core::{Command, LogCore, Report};
 use zoo_server::storage::disk::{Disk, DiskError};
 use zoo_server::storage::epochs::EpochChange;
-use zoo_server::storage::image::ImageSource;
 use zoo_server::storage::log::{Batch, BatchBuilder, LogIndex};
 use zoo_server::storage::recovery;
 use zoo_server::storage::sim_disk::SimDisk;
@@ -595,7 +594,7 @@ impl World {
         let actions: Vec<Action> = std::iter::from_fn(|| process.replica.poll_action()).collect();
         // A turn may show a record before it logs it: the observer has to know its bytes by then.
         for action in &actions {
-            if let Action::Append(batch) = action {
+            if let Action::Log(Command::Append(batch)) = action {
                 for (zxid, bytes) in batch.iter() {
                     let appended = self.ledger.appended(server, zxid, bytes);
                     self.check(appended);
@@ -628,32 +627,7 @@ impl World {
 
     fn perform(&mut self, server: usize, action: Action) {
         match action {
-            Action::Append(batch) => {
-                self.note(10, batch.last().0 as u64);
-                // What comes while it catches up may be any number, and the snapshot behind it comes with the next write.
-                let is_serving = self.servers[server].is_serving();
-                if let Some(process) = self.process(server).filter(|_| is_serving) {
-                    process.logged_since_snapshot += u64::from(batch.records());
-                }
-                self.trace(|| format!("server {server} logs {} to {}", batch.first(), batch.last()));
-                if self.sabotages(Sabotage::AckBeforeSync) {
-                    self.tell_replica(server, Event::LogDurable(batch.last()));
-                }
-                if self.sabotages(Sabotage::CommitWithoutQuorum) {
-                    let zxids: Vec<Zxid> = batch.iter().map(|(zxid, _)| zxid).collect();
-                    self.forge_acks(server, &zxids);
-                }
-                if self.sabotages(Sabotage::EpochBeforeHistory) {
-                    let is_synchronising = self.servers[server].standing() == Some(Standing::Looking);
-                    if is_synchronising || self.process(server).is_some_and(|process| !process.withheld.is_empty()) {
-                        return self.withhold(server, batch);
-                    }
-                }
-                self.command(server, Command::Append(batch));
-            }
-            Action::Snapshot { version, sessions } => {
-                self.command(server, Command::Snapshot(Box::new(ImageSource::new(version, sessions))));
-            }
+            Action::Log(command) => self.observe_command(server, command),
             Action::ToShard(shard, message) => {
                 if shard == 0 {
                     self.look_at(server, &message);
@@ -673,34 +647,6 @@ impl World {
                 self.may_cut_reconfiguration(server);
                 self.work(server, LogWork::Save((committed, last_seen)));
             }
-            Action::SaveEpochs(change) => {
-                let current = change.current;
-                self.trace(|| format!("server {server} saves {change:?}"));
-                self.note(14, current.map_or(0, |epoch| u64::from(epoch.0)));
-                if let Some(process) = self.process(server) {
-                    process.saving.push_back(current);
-                }
-                self.command(server, Command::SaveEpochs(change));
-            }
-            Action::Truncate(to) if self.sabotages(Sabotage::SkippedTruncation) => self.pretend_truncation(server, to),
-            Action::Truncate(to) => {
-                self.trace(|| format!("server {server} truncates its log to {to}"));
-                self.figures.truncations += 1;
-                self.servers[server].log_copy = None;
-                self.release(server);
-                self.ledger.truths[server].truncating = Some(to);
-                self.command(server, Command::Truncate { to });
-            }
-            Action::Install { version, sessions, is_foreign } => {
-                self.trace(|| format!("server {server} installs the state of {}", version.zxid()));
-                self.figures.installs += 1;
-                self.servers[server].log_copy = None;
-                self.release(server);
-                self.ledger.truths[server].installing = Some(version.zxid());
-                let log_id = self.random.next();
-                let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
-                self.command(server, Command::Install { source, log_id });
-            }
             Action::Notify { to, bytes } => self.notify(server, to, bytes),
             Action::Listen(is_listening) => self.listen(server, is_listening),
             Action::ToLink(link, bytes) => self.say_to_link(server, link, bytes),
@@ -711,13 +657,71 @@ impl World {
             }
             Action::LogToLink { link, after, through } => self.log_to_link(server, link, after, through),
             Action::TellWhenSent(link) => self.tell_when_sent(server, link),
-            Action::KeepLog(after) => self.command(server, Command::Keep(after)),
             Action::CloseLink(link) => self.close_link(server, link),
             Action::LookUpMember(_) => panic!("all servers have the same address here"),
             Action::Dial(dial, leader) => self.begin_dial(server, dial, leader),
             Action::ToLeader(dial, bytes) => self.say_to_leader(server, dial, bytes),
             Action::HangUp(dial) => self.hang_up(server, dial),
         }
+    }
+
+    /// Shows a command to the checkers and the sabotages, and passes it to the log core.
+    fn observe_command(&mut self, server: usize, command: Command) {
+        match command {
+            Command::Append(batch) => {
+                self.note(10, batch.last().0 as u64);
+                // What comes while it catches up may be any number, and the snapshot behind it comes with the next write.
+                let is_serving = self.servers[server].is_serving();
+                if let Some(process) = self.process(server).filter(|_| is_serving) {
+                    process.logged_since_snapshot += u64::from(batch.records());
+                }
+                self.trace(|| format!("server {server} logs {} to {}", batch.first(), batch.last()));
+                if self.sabotages(Sabotage::AckBeforeSync) {
+                    self.tell_replica(server, crate::sabotage::durable(batch.last()));
+                }
+                if self.sabotages(Sabotage::CommitWithoutQuorum) {
+                    let zxids: Vec<Zxid> = batch.iter().map(|(zxid, _)| zxid).collect();
+                    self.forge_acks(server, &zxids);
+                }
+                if self.sabotages(Sabotage::EpochBeforeHistory) {
+                    let is_synchronising = self.servers[server].standing() == Some(Standing::Looking);
+                    if is_synchronising || self.process(server).is_some_and(|process| !process.withheld.is_empty()) {
+                        return self.withhold(server, batch);
+                    }
+                }
+                return self.command(server, Command::Append(batch));
+            }
+            Command::SaveEpochs(change) => {
+                let current = change.current;
+                self.trace(|| format!("server {server} saves {change:?}"));
+                self.note(14, current.map_or(0, |epoch| u64::from(epoch.0)));
+                if let Some(process) = self.process(server) {
+                    process.saving.push_back(current);
+                }
+            }
+            Command::Truncate { to } if self.sabotages(Sabotage::SkippedTruncation) => {
+                return self.pretend_truncation(server, to);
+            }
+            Command::Truncate { to } => {
+                self.trace(|| format!("server {server} truncates its log to {to}"));
+                self.figures.truncations += 1;
+                self.servers[server].log_copy = None;
+                self.release(server);
+                self.ledger.truths[server].truncating = Some(to);
+            }
+            Command::Install { ref source, .. } => {
+                let zxid = source.info().zxid;
+                self.trace(|| format!("server {server} installs the state of {zxid}"));
+                self.figures.installs += 1;
+                self.servers[server].log_copy = None;
+                self.release(server);
+                self.ledger.truths[server].installing = Some(zxid);
+                // The kept seeds depend on the number of draws.
+                self.random.next();
+            }
+            Command::Snapshot(_) | Command::Keep(_) | Command::Tick | Command::Close => {}
+        }
+        self.command(server, command);
     }
 
     /// What clients are about to see.
@@ -841,39 +845,35 @@ impl World {
         }
     }
 
-    /// Says what the log core has to say. False if it was its last word.
+    /// Shows the log core's reports to the checkers and passes them to the replica. False if the log has ended.
     fn log_reports(&mut self, server: usize) -> bool {
         loop {
             let Some(process) = self.process(server) else { return false };
-            let Some(report) = process.core_mut().poll_report() else { return true };
+            let Some(mut report) = process.core_mut().poll_report() else { return true };
             match report {
                 Report::Durable { through, .. } => {
                     self.ledger.durable(server, through);
                     self.note(13, through.0 as u64);
-                    self.tell_replica(server, Event::LogDurable(through));
                 }
-                Report::Room { admit_through, full } => {
+                Report::Room { ref mut admit_through, full } => {
                     // On a full disk no snapshot can be written: what comes behind it counts (seed 324954).
                     if full || process.is_full {
                         process.logged_since_snapshot = 0;
                     }
                     process.is_full = full;
                     process.was_full |= full;
-                    let admit_through = admit_through + SESSION_RESERVE_BYTES;
-                    self.tell_replica(server, Event::LogRoom { admit_through, full });
+                    *admit_through += SESSION_RESERVE_BYTES;
                 }
                 Report::SnapshotDone(done) => {
                     process.logged_since_snapshot = 0;
                     self.figures.snapshots += 1;
                     self.trace(|| format!("server {server} has written its snapshot of {}", done.zxid));
-                    self.tell_replica(server, Event::SnapshotDone(done.zxid));
                 }
                 Report::SnapshotFailed { zxid, ref error } => {
                     if matches!(error, StorageError::Disk(DiskError::Full { .. })) {
                         process.logged_since_snapshot = 0;
                     }
                     self.trace(|| format!("server {server} has not written its snapshot of {zxid}: {error}"));
-                    self.tell_replica(server, Event::SnapshotDone(zxid));
                 }
                 Report::Purged { .. } | Report::Kept { .. } => {}
                 Report::Truncated { through } => {
@@ -883,29 +883,25 @@ impl World {
                         self.disk_failed(server, &error);
                         return false;
                     }
+                    continue;
                 }
                 Report::TruncateImpossible { .. } => {
                     self.ledger.truths[server].truncating = None;
-                    self.tell_replica(server, Event::TruncateImpossible);
                 }
                 Report::EpochsSaved => {
                     let current = process.saving.pop_front().flatten();
                     process.current = current.or(process.current);
-                    self.tell_replica(server, Event::EpochsSaved);
                 }
                 Report::EpochsFailed { .. } => {
                     process.saving.pop_front();
-                    self.tell_replica(server, Event::EpochsFailed);
                 }
                 Report::Installed { zxid } => {
                     process.logged_since_snapshot = 0;
                     let installed = self.ledger.truths[server].install(zxid);
                     self.check(installed);
-                    self.tell_replica(server, Event::Installed(zxid));
                 }
-                Report::InstallFailed { zxid, .. } => {
+                Report::InstallFailed { .. } => {
                     self.ledger.truths[server].installing = None;
-                    self.tell_replica(server, Event::InstallFailed(zxid));
                 }
                 Report::Failed(error) => {
                     self.disk_failed(server, &error);
@@ -913,6 +909,7 @@ impl World {
                 }
                 Report::Closed => return false,
             }
+            self.tell_replica(server, Event::Log(report));
         }
     }
 
@@ -923,8 +920,7 @@ impl World {
         let core = process.core.take().expect(CORE);
         let (core, recovered) = recovery::reload(core, &mut process.disk, &options, &mut |_| {})?;
         process.core = Some(core);
-        let reloaded = Reloaded { tree: recovered.tree, sessions: recovered.sessions };
-        self.tell_replica(server, Event::Truncated(Box::new(reloaded)));
+        self.tell_replica(server, Event::Reloaded(Box::new(recovered.into())));
         Ok(())
     }
 

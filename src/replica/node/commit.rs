@@ -1,6 +1,8 @@
 //! The commit path: adds records to the open batch, logs the batch, and publishes it to the shards.
 
 use super::*;
+use crate::storage::core::Command;
+use crate::storage::image::ImageSource;
 use crate::storage::log::Batch;
 
 impl Replica {
@@ -79,7 +81,7 @@ impl Replica {
         if let Some(ensemble) = &mut self.ensemble {
             ensemble.log_end = batch.last();
         }
-        self.actions.push_back(Action::Append(batch));
+        self.actions.push_back(Action::Log(Command::Append(batch)));
     }
 
     /// Whether to snapshot the version being cut now. If so, marks the snapshot as running.
@@ -153,7 +155,7 @@ impl Replica {
             durable.is_none_or(|durable| version.zxid() <= durable)
         };
         if let Some((version, sessions)) = self.snapshot_waiting.take_if(is_covered) {
-            self.actions.push_back(Action::Snapshot { version, sessions });
+            self.actions.push_back(Action::Log(Command::Snapshot(Box::new(ImageSource::new(version, sessions)))));
         }
     }
 }

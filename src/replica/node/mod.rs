@@ -19,6 +19,7 @@ use super::message::{
 use super::snapshots::SnapshotTrigger;
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::{Done, Pipeline, Reopened, Request, Sink};
+use crate::storage::core::Report;
 use crate::time::{Instant, WallTime};
 use crate::tree::Version;
 use crate::wire::error_code::ErrorCode;
@@ -171,21 +172,11 @@ impl Replica {
         self.time_passed(now);
         match event {
             Event::Shard(batch) => self.handle_shard(now, batch),
-            Event::LogDurable(through) => self.handle_durable(now, through),
-            Event::LogRoom { admit_through, full } => self.handle_room(now, admit_through, full),
-            Event::SnapshotDone(_) => {
-                self.snapshot_running = false;
-                self.stats.snapshot_count += 1;
-            }
+            Event::Log(report) => self.handle_report(now, report),
+            Event::Reloaded(state) => self.handle_truncated(now, *state),
             Event::Tick => self.handle_tick(now),
             Event::Configured => self.handle_configured(now),
             Event::ConfigureFailed => self.handle_configure_failed(now),
-            Event::EpochsSaved => self.handle_epochs_saved(now),
-            Event::Truncated(state) => self.handle_truncated(now, *state),
-            Event::Installed(zxid) => self.handle_installed(now, zxid),
-            Event::EpochsFailed => self.handle_epochs_failed(now),
-            Event::TruncateImpossible => self.handle_truncate_impossible(now),
-            Event::InstallFailed(zxid) => self.handle_install_failed(now, zxid),
             Event::Notification { from, bytes } => self.handle_notification(now, from, &bytes),
             Event::PeerConnected(peer) => self.handle_peer(now, peer, true),
             Event::PeerLost(peer) => self.handle_peer(now, peer, false),
@@ -200,6 +191,31 @@ impl Replica {
             Event::LeaderLost(dial) => self.handle_leader_lost(dial),
         }
         self.drive(now);
+    }
+
+    fn handle_report(&mut self, now: Now, report: Report) {
+        match report {
+            Report::Durable { through, .. } => self.handle_durable(now, through),
+            Report::Room { admit_through, full } => self.handle_room(now, admit_through, full),
+            Report::SnapshotDone(done) => {
+                self.note_snapshot_len(done.len);
+                self.snapshot_ended();
+            }
+            Report::SnapshotFailed { .. } => self.snapshot_ended(),
+            Report::EpochsSaved => self.handle_epochs_saved(now),
+            Report::EpochsFailed { .. } => self.handle_epochs_failed(now),
+            Report::TruncateImpossible { .. } => self.handle_truncate_impossible(now),
+            Report::Kept { .. } => self.tell_kept(),
+            Report::Installed { zxid } => self.handle_installed(now, zxid),
+            Report::InstallFailed { zxid, .. } => self.handle_install_failed(now, zxid),
+            // `Event::Reloaded` follows a truncation. The caller stops the replica when the log has failed or closed.
+            Report::Truncated { .. } | Report::Purged { .. } | Report::Failed(_) | Report::Closed => {}
+        }
+    }
+
+    fn snapshot_ended(&mut self) {
+        self.snapshot_running = false;
+        self.stats.snapshot_count += 1;
     }
 
     /// Launches the open batch unless it has to wait. Call it after handling all available events, so that writes that

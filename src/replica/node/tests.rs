@@ -5,6 +5,7 @@ use crate::ids::ServerId;
 use crate::latency::{Histogram, Milestone, Stage};
 use crate::pipeline;
 use crate::session::{Sessions, first_id};
+use crate::storage::core::Command;
 use crate::time::WallTime;
 use crate::tree::{self, Tree};
 use crate::wire::acl::{Acl, AclList, Id, Perms};
@@ -43,11 +44,11 @@ fn run(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     replica.settle(now);
     while let Some(action) = replica.poll_action() {
         match action {
-            Action::Append(batch) => {
-                replica.handle(now, Event::LogDurable(batch.last()));
+            Action::Log(Command::Append(batch)) => {
+                replica.handle(now, Event::durable(batch.last()));
                 replica.settle(now);
             }
-            Action::Snapshot { .. } => {}
+            Action::Log(Command::Snapshot(_)) => {}
             Action::ToShard(_, message) => told.push(message),
             _ => panic!("a server that stands alone speaks to nobody"),
         }
@@ -80,7 +81,7 @@ fn open_session(replica: &mut Replica) -> SessionId {
 #[test]
 fn a_session_that_is_heard_lives_while_writes_wait_for_the_log() {
     let mut replica = replica();
-    replica.handle(at(0), Event::LogRoom { admit_through: SESSION_RESERVE_BYTES + (64 << 10), full: false });
+    replica.handle(at(0), Event::room(SESSION_RESERVE_BYTES + (64 << 10), false));
     let session = open_session(&mut replica);
     let body = vec![0; 1 << 20];
     let write = Write::alone(CONNECTION, session, 1, OpCode::SET_DATA, &body);
@@ -103,7 +104,7 @@ fn a_session_that_is_heard_lives_while_writes_wait_for_the_log() {
 #[test]
 fn a_connection_without_its_session_is_closed_when_its_client_is_heard() {
     let mut replica = replica();
-    replica.handle(at(0), Event::LogRoom { admit_through: 1 << 30, full: false });
+    replica.handle(at(0), Event::room(1 << 30, false));
     let session = open_session(&mut replica);
     replica.handle(at(1), items(vec![heard(session, at(1))], Vec::new()));
     assert!(run(&mut replica, at(1)).is_empty(), "it is alive");
@@ -130,7 +131,7 @@ fn a_connection_without_its_session_is_closed_when_its_client_is_heard() {
 #[test]
 fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_are_seen() {
     let mut replica = replica();
-    replica.handle(at(0), Event::LogRoom { admit_through: 1 << 30, full: false });
+    replica.handle(at(0), Event::room(1 << 30, false));
     let session = open_session(&mut replica);
     let write = |xid, handed| {
         let mut body = Vec::new();
@@ -139,7 +140,7 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
         items(vec![ShardItem::Write(write)], body)
     };
     let append = |replica: &mut Replica| match replica.poll_action() {
-        Some(Action::Append(batch)) => batch.last(),
+        Some(Action::Log(Command::Append(batch))) => batch.last(),
         Some(_) => panic!("something else is to be done"),
         None => panic!("nothing is to be done"),
     };
@@ -151,7 +152,7 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
     replica.handle(at(12), write(2, at(11).instant));
     replica.settle(at(12));
     assert!(replica.poll_action().is_none(), "one batch is on its way at a time");
-    replica.handle(at(15), Event::LogDurable(first));
+    replica.handle(at(15), Event::durable(first));
     replica.settle(at(15));
     let Some(Action::ToShard(0, ToShard::Published(published))) = replica.poll_action() else {
         panic!("the first batch is to be seen")
@@ -162,7 +163,7 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
     assert!(held_until > at(15).instant && held_until < at(16).instant);
     replica.settle(at(16));
     let second = append(&mut replica);
-    replica.handle(at(18), Event::LogDurable(second));
+    replica.handle(at(18), Event::durable(second));
     replica.settle(at(18));
 
     let report = replica.report(at(18), Question::Stats);
@@ -195,11 +196,11 @@ impl Log {
         replica.settle(now);
         while let Some(action) = replica.poll_action() {
             match action {
-                Action::Append(batch) => {
+                Action::Log(Command::Append(batch)) => {
                     self.given += batch.cost();
                     let Self { admit_through, given } = *self;
                     assert!(given <= admit_through, "{given} bytes were given to a log that takes {admit_through}");
-                    replica.handle(now, Event::LogDurable(batch.last()));
+                    replica.handle(now, Event::durable(batch.last()));
                     replica.settle(now);
                 }
                 Action::ToShard(_, ToShard::Published(published)) => {
@@ -221,7 +222,7 @@ impl Log {
     /// As the disk says it, full or not.
     fn room(&mut self, replica: &mut Replica, now: Now, more: u64, full: bool) {
         self.admit_through = self.given + more;
-        replica.handle(now, Event::LogRoom { admit_through: self.admit_through, full });
+        replica.handle(now, Event::room(self.admit_through, full));
     }
 }
 

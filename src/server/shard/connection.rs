@@ -41,7 +41,7 @@ use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
 
 use super::identities::Identities;
-use super::secure::Secured;
+use super::secured::Secured;
 
 /// Reading from a connection pauses at this many pending requests.
 const QUEUE_MAX: usize = 4096;

@@ -1,6 +1,6 @@
 //! Apache's metrics that are derived from this server's own measurements when `mntr` runs.
 
-use super::words::ShardStats;
+use super::stats::ShardStats;
 use crate::admin::figures::{Counter, Figures, Latency, Measure};
 use crate::latency::{Kind, Milestone, Stage};
 use crate::replica::message::{EnsembleReport, ReplicaReport, Standing};

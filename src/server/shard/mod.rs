@@ -16,6 +16,7 @@ mod ahead;
 mod askers;
 mod connection;
 mod derived;
+mod four_letter;
 mod handshake;
 mod handshakes;
 mod identities;
@@ -27,10 +28,11 @@ mod request;
 mod rounds;
 mod sasl;
 mod secure;
+mod secured;
 mod serve;
 pub(super) mod slots;
+mod stats;
 mod turn;
-mod words;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -55,8 +57,10 @@ use crate::time::Instant;
 use crate::tree::Version;
 use crate::watch::{WatchTable, Watcher};
 
-use super::acceptor::PerAddress;
+use super::messages::ToReplicaInbox;
 use super::options::ShardOptions;
+pub(super) use super::per_address::Door;
+use super::per_address::PerAddress;
 use askers::Askers;
 use connection::{Connection, Load, Stage};
 use handshakes::Handshakes;
@@ -64,8 +68,11 @@ use identities::Identities;
 use lease::Lease;
 use rounds::Rounds;
 use slots::Slots;
+use stats::ShardStats;
 use turn::Turn;
-use words::ShardStats;
+
+/// Size of a frame's length prefix. Apache's size metrics exclude it.
+const LENGTH_FIELD_LEN: usize = 4;
 
 /// Messages that a shard takes from its inbox in one go.
 const INBOX_TAKE_MAX: usize = 256;
@@ -83,29 +90,6 @@ pub(super) enum ToShardInbox {
     LeaseRenewed,
     /// The ticket and output of a four-letter command, from a helper thread.
     Text(u32, String),
-}
-
-/// The kind of connections that a port accepts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Door {
-    /// No TLS (`clientPort`).
-    Plain,
-    /// TLS only (`secureClientPort`).
-    Secure,
-    /// Both, told apart by the first byte (`client.portUnification`).
-    Either,
-}
-
-/// A message to the replica.
-pub(super) enum ToReplicaInbox {
-    /// From a shard.
-    Shard(ShardBatch),
-    /// From the log thread.
-    Log(super::log_thread::LogMessage),
-    /// Finish the accepted requests, then exit.
-    Stop,
-    /// Exit as in a power failure: nothing more is made durable or sent.
-    Crash,
 }
 
 /// State shared by all shards and the acceptor. The counters use relaxed ordering: they enforce limits and do not

@@ -23,8 +23,8 @@ use crate::watch::Watcher;
 use crate::wire::header::RequestHeader;
 use crate::wire::watch_event::{EventType, put_event_frame};
 
+use super::LENGTH_FIELD_LEN;
 use super::connection::{OUT_MAX_BYTES, Queued, Stage};
-use super::words::LENGTH_FIELD_LEN;
 use super::{Shard, State};
 
 /// Output is flushed after this many bytes.

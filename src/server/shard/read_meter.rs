@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::words::LENGTH_FIELD_LEN;
+use super::LENGTH_FIELD_LEN;
 use crate::latency::{Histogram, Namespaces, Tally};
 use crate::wire::header::ReplyHeader;
 use crate::wire::op::OpCode;

@@ -7,6 +7,7 @@ use crate::pipeline::{auth, read};
 use crate::replica::message::{ShardItem, Standing, Write};
 use crate::rt::clock;
 use crate::time::Instant;
+use crate::tree::Version;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::Reader;
@@ -21,13 +22,13 @@ use crate::ids::Zxid;
 use crate::latency;
 use crate::server::options::ShardOptions;
 
+use super::LENGTH_FIELD_LEN;
 use super::ahead::look_ahead;
 use super::connection::{Connection, Queued, Stage};
 use super::identities::TooMany;
 use super::received::Received;
-use super::rounds::{large_len, round_cost};
+use super::rounds::{Rounds, large_len, round_cost};
 use super::serve::Flow;
-use super::words::LENGTH_FIELD_LEN;
 use super::{Shard, State};
 
 /// Requests between two clock reads. A clock read costs a tenth of a request.
@@ -47,37 +48,22 @@ impl Shard {
         let is_held = turn_end > state.lease;
         let handed_before = state.outgoing.items.len();
         let bytes = received.rest();
-        let mut taken = 0;
-        let mut requests = 0;
-        let mut untimed = 0;
+        let (mut taken, mut requests, mut untimed) = (0, 0, 0);
         // Requests before this offset were already considered for prefetching.
         let mut looked_through = 0;
         let flow = loop {
-            let Some(connection) = state.connections.get_mut(slot) else {
-                break Flow::Close;
-            };
-            if connection.stage == Stage::Ending {
-                break Flow::Close;
-            }
-            if connection.is_paused() {
-                break Flow::Pause;
-            }
-            if connection.stage == Stage::Finishing {
-                connection.stage = Stage::Ending;
-                break Flow::Close;
+            let Some(connection) = state.connections.get_mut(slot) else { break Flow::Close };
+            if let Some(flow) = interruption(connection) {
+                break flow;
             }
             let rest = &bytes[taken..];
-            let Some(head) = rest.first_chunk::<LEN>() else {
-                break Flow::Read;
-            };
+            let Some(head) = rest.first_chunk::<LEN>() else { break Flow::Read };
             if connection.stage == Stage::New
                 && let Some(word) = Word::parse(*head)
             {
                 // `stmk` has an eight-byte argument.
                 let argument_len = if word == Word::Stmk { STMK_ARGUMENT_LEN } else { 0 };
-                let Some(argument) = rest.get(LEN..LEN + argument_len) else {
-                    break Flow::Read;
-                };
+                let Some(argument) = rest.get(LEN..LEN + argument_len) else { break Flow::Read };
                 let argument = argument.to_vec();
                 taken += LEN + argument_len;
                 state.word(self, slot, word, &argument);
@@ -85,17 +71,11 @@ impl Shard {
             }
             let len = i32::from_be_bytes(*head);
             let Some(len) = usize::try_from(len).ok().filter(|len| *len <= self.options.frame_bytes_max) else {
-                tracing::warn!(
-                    target: "client",
-                    peer = %connection.peer, len, max = self.options.frame_bytes_max,
-                    "request length is invalid or too large (jute.maxbuffer), closing connection"
-                );
+                self.log_invalid_length(connection, len);
                 state.stats.figures.add(Counter::LargeRequestsRejected, 1);
                 break Flow::Close;
             };
-            let Some(frame) = rest.get(LEN..LEN + len) else {
-                break Flow::Read;
-            };
+            let Some(frame) = rest.get(LEN..LEN + len) else { break Flow::Read };
             if is_held {
                 break Flow::Hold;
             }
@@ -113,19 +93,8 @@ impl Shard {
             // Authentication is slow: it computes a hash and reorders the client's identities.
             let is_proof = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
             untimed += if is_long || is_proof { UNTIMED_MAX } else { 1 };
-            // Queued reads all run together when the write completes, so a large read stays out of the queue.
-            let is_heavy = is_long || !connection.queue().is_empty() && large_len(&state.version, frame).is_some();
-            connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
-            if connection.waits_with_long_read && !connection.queue().is_empty() {
-                break Flow::Pause;
-            }
-            if state.rounds.is_full()
-                && connection.stage == Stage::Open
-                && let Some(len) = large_len(&state.version, frame)
-                && !state.rounds.take_turn(slot)
-            {
-                state.rounds.wants(len);
-                break Flow::Line;
+            if let Some(flow) = wait_for_turn(connection, &mut state.rounds, &state.version, (slot, frame), is_long) {
+                break flow;
             }
             if state.load.queued.get() > self.options.queued_bytes_max && adds_to_queue(connection, frame) {
                 connection.waits_for_room = true;
@@ -135,13 +104,8 @@ impl Shard {
             if taken >= looked_through {
                 looked_through = taken + look_ahead(&state.version, rest).max(1);
             }
-            let flow = if connection.stage == Stage::New {
-                state.handshake(&self.options, slot, frame, now)
-            } else if matches!(connection.stage, Stage::Left(_)) && !ends_session(frame) {
-                Flow::Close
-            } else {
-                state.request(&self.options, slot, frame, now)
-            };
+            let stage = connection.stage;
+            let flow = state.dispatch(&self.options, (slot, stage), frame, now);
             taken += LEN + len;
             requests += 1;
             if flow != Flow::Read {
@@ -152,13 +116,58 @@ impl Shard {
             state.handed_on(handed_before, requests, now);
         }
         received.take(taken);
-        if flow == Flow::Read
-            && let Some(connection) = state.connections.get_mut(slot)
-        {
+        if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
             connection.set_read_ahead(0);
         }
         flow
     }
+
+    #[cold]
+    fn log_invalid_length(&self, connection: &Connection, len: i32) {
+        tracing::warn!(
+            target: "client",
+            peer = %connection.peer, len, max = self.options.frame_bytes_max,
+            "request length is invalid or too large (jute.maxbuffer), closing connection"
+        );
+    }
+}
+
+/// Returns what to do instead of handling the connection's next request, if anything.
+fn interruption(connection: &mut Connection) -> Option<Flow> {
+    match connection.stage {
+        Stage::Ending => Some(Flow::Close),
+        _ if connection.is_paused() => Some(Flow::Pause),
+        Stage::Finishing => {
+            connection.stage = Stage::Ending;
+            Some(Flow::Close)
+        }
+        _ => None,
+    }
+}
+
+/// Makes a large read wait for the connection's earlier requests, or for its turn among other large reads.
+fn wait_for_turn(
+    connection: &mut Connection,
+    rounds: &mut Rounds,
+    version: &Version,
+    (slot, frame): (u32, &[u8]),
+    is_long: bool,
+) -> Option<Flow> {
+    // Queued reads all run together when the write completes, so a large read stays out of the queue.
+    let is_heavy = is_long || !connection.queue().is_empty() && large_len(version, frame).is_some();
+    connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
+    if connection.waits_with_long_read && !connection.queue().is_empty() {
+        return Some(Flow::Pause);
+    }
+    if rounds.is_full()
+        && connection.stage == Stage::Open
+        && let Some(len) = large_len(version, frame)
+        && !rounds.take_turn(slot)
+    {
+        rounds.wants(len);
+        return Some(Flow::Line);
+    }
+    None
 }
 
 /// The opcode of a frame; `None` if the header is malformed.
@@ -193,6 +202,14 @@ impl State {
                 ShardItem::Write(write) => write.handed = now,
                 ShardItem::Heard { .. } | ShardItem::Ask(_) | ShardItem::Told(..) => {}
             }
+        }
+    }
+
+    fn dispatch(&mut self, options: &ShardOptions, (slot, stage): (u32, Stage), frame: &[u8], now: Instant) -> Flow {
+        match stage {
+            Stage::New => self.handshake(options, slot, frame, now),
+            Stage::Left(_) if !ends_session(frame) => Flow::Close,
+            _ => self.request(options, slot, frame, now),
         }
     }
 

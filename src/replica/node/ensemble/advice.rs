@@ -41,7 +41,7 @@ fn restore_command(folders: &[PathBuf]) -> Option<(PathBuf, String)> {
 
 impl Replica {
     /// Logs that the storage keeps the files which the leader's snapshot replaces.
-    pub fn tell_kept(&self) {
+    pub(in crate::replica) fn tell_kept(&self) {
         let folders = self.ensemble.as_deref().map_or(&[][..], |ensemble| &ensemble.options.data_folders);
         let Some((data_dir, command)) = restore_command(folders) else { return };
         tracing::warn!(

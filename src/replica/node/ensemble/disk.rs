@@ -1,12 +1,16 @@
 //! A member's storage operations other than appends: saving epochs, truncating the log and installing snapshots. They
 //! complete in request order, and the member relies on one only after it completes.
 
+use std::hash::BuildHasher;
+
 use super::{Ensemble, Role, StorageWork};
 use crate::ids::Zxid;
 use crate::pipeline::CONFIG_PATH;
 use crate::replica::event::{Action, Now, Reloaded};
 use crate::replica::node::Replica;
+use crate::storage::core::Command;
 use crate::storage::epochs::{EpochChange, Epochs};
+use crate::storage::image::ImageSource;
 use crate::tree::Version;
 
 impl Ensemble {
@@ -30,7 +34,7 @@ impl Replica {
             "epochs must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"
         );
         ensemble.storage.push_back(StorageWork::Save { role: ensemble.role_number, epochs });
-        self.actions.push_back(Action::SaveEpochs(change));
+        self.actions.push_back(Action::Log(Command::SaveEpochs(change)));
     }
 
     pub(super) fn truncate(&mut self, to: Zxid) {
@@ -42,10 +46,10 @@ impl Replica {
             );
         }
         ensemble.storage.push_back(StorageWork::Truncate { role: ensemble.role_number, to });
-        self.actions.push_back(Action::Truncate(to));
+        self.actions.push_back(Action::Log(Command::Truncate { to }));
     }
 
-    /// Installs the leader's snapshot: in memory at once, and on disk when [`Action::Install`] completes. A server that
+    /// Installs the leader's snapshot: in memory at once, and on disk when [`Command::Install`] completes. A server that
     /// stops in between recovers its old state. `is_foreign` means that the snapshot contains none of the local data.
     pub(super) fn install(&mut self, now: Now, zxid: Zxid, state: Reloaded, is_foreign: bool) {
         let version = self.replace_state(now, zxid, state, true);
@@ -56,7 +60,10 @@ impl Replica {
         tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
         ensemble.storage.push_back(StorageWork::Install { role: ensemble.role_number, zxid });
         let sessions = self.pipeline.sessions().iter().collect();
-        self.actions.push_back(Action::Install { version, sessions, is_foreign });
+        let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
+        // Each process has its own random seed, and no two of its installations begin at the same instant.
+        let log_id = foldhash::quality::FixedState::with_seed(self.options.seed).hash_one((zxid.0, now.instant.0));
+        self.actions.push_back(Action::Log(Command::Install { source, log_id }));
     }
 
     /// The storage silently cancels a running snapshot when it truncates or installs.

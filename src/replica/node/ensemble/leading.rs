@@ -15,6 +15,7 @@ use crate::replica::event::{Action, LinkId, Now};
 use crate::replica::message::{ConnectionId, Standing};
 use crate::replica::node::{Asker, Origin, Replica, Stalled};
 use crate::session::{Owner, SessionError};
+use crate::storage::core::Command;
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
 use crate::tree::Version;
@@ -303,7 +304,7 @@ impl Replica {
             _ => None,
         };
         if std::mem::replace(&mut ensemble.log_kept, needed) != needed {
-            self.actions.push_back(Action::KeepLog(needed));
+            self.actions.push_back(Action::Log(Command::Keep(needed)));
         }
     }
 

@@ -13,6 +13,10 @@ use crate::replica::batch::ReplyKind;
 use crate::replica::event::Event;
 use crate::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, Write};
 use crate::session::{Sessions, first_id};
+use crate::storage::StorageError;
+use crate::storage::core::{Command, Report};
+use crate::storage::disk::DiskError;
+use crate::storage::snapshot::SnapshotDone;
 use crate::time::WallTime;
 use crate::tree::{self, Tree};
 use crate::wire::acl::AclList;
@@ -155,7 +159,7 @@ impl World {
         };
         for id in 1..=3 {
             let mut replica = replica(id, &membership, options.clone(), world.now());
-            replica.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+            replica.handle(world.now(), Event::room(u64::MAX / 2, false));
             world.servers.insert(id, replica);
         }
         world
@@ -208,7 +212,7 @@ impl World {
     /// The log of a server has room for so much in all.
     fn room(&mut self, id: i64, admit_through: u64, full: bool) {
         self.logs.get_mut(&id).unwrap().1 = admit_through;
-        self.events.push_back((id, Event::LogRoom { admit_through, full }));
+        self.events.push_back((id, Event::room(admit_through, full)));
         self.run(50);
     }
 
@@ -222,14 +226,14 @@ impl World {
                     self.events.push_back((id, Event::ConfigureFailed));
                 }
                 Action::Configure { .. } => self.events.push_back((id, Event::Configured)),
-                Action::Append(batch) => {
+                Action::Log(Command::Append(batch)) => {
                     let (given, room) = self.logs.get_mut(&id).unwrap();
                     *given += batch.cost();
                     if *given <= *room {
-                        self.events.push_back((id, Event::LogDurable(batch.last())));
+                        self.events.push_back((id, Event::durable(batch.last())));
                     }
                 }
-                Action::SaveEpochs(_) => self.events.push_back((id, Event::EpochsSaved)),
+                Action::Log(Command::SaveEpochs(_)) => self.events.push_back((id, Event::Log(Report::EpochsSaved))),
                 Action::ToShard(_, message) => {
                     if let ToShard::Standing(standing, _) = &message {
                         self.stood.insert(id, *standing);
@@ -296,9 +300,11 @@ impl World {
                         self.events.push_back((leader, Event::LinkClosed(link)));
                     }
                 }
-                Action::Snapshot { version, sessions } => {
-                    self.snapshots.entry(id).or_default().push((version.zxid(), sessions.len()));
-                    self.events.push_back((id, Event::SnapshotDone(version.zxid())));
+                Action::Log(Command::Snapshot(source)) => {
+                    let info = source.info();
+                    self.snapshots.entry(id).or_default().push((info.zxid, info.sessions as usize));
+                    let done = SnapshotDone { zxid: info.zxid, len: 0, records: 0 };
+                    self.events.push_back((id, Event::Log(Report::SnapshotDone(done))));
                 }
                 Action::SnapshotToLink { link, version, sessions, configuration } => {
                     let mut writer = crate::storage::apache::SnapWriter::new(version, sessions);
@@ -311,19 +317,23 @@ impl World {
                     self.events.push_back((*learner, Event::LeaderBytes(*dial, bytes)));
                 }
                 Action::TellWhenSent(link) => self.events.push_back((id, Event::LinkSent(link))),
-                Action::KeepLog(_) => {}
+                Action::Log(Command::Keep(_)) => {}
                 Action::LogToLink { .. } => panic!("the history in memory is long enough here"),
-                Action::Install { version, .. } => {
-                    let done = Event::Installed(version.zxid());
+                Action::Log(Command::Install { source, .. }) => {
+                    let done = Event::Log(Report::Installed { zxid: source.info().zxid });
                     if let Some(held) = &mut self.installing {
                         held.push(done);
                         continue;
                     }
                     self.events.push_back((id, done));
-                    self.events.push_back((id, Event::LogRoom { admit_through: u64::MAX / 2, full: false }));
+                    self.events.push_back((id, Event::room(u64::MAX / 2, false)));
                 }
-                Action::Truncate(_) if self.logs_begin_late => self.events.push_back((id, Event::TruncateImpossible)),
-                Action::Truncate(_) => panic!("there is nothing to truncate"),
+                Action::Log(Command::Truncate { to }) if self.logs_begin_late => {
+                    let error = StorageError::Disk(DiskError::Full { file: "log".to_owned() });
+                    self.events.push_back((id, Event::Log(Report::TruncateImpossible { to, error })));
+                }
+                Action::Log(Command::Tick | Command::Close) => panic!("only the shell sends these commands"),
+                Action::Log(Command::Truncate { .. }) => panic!("there is nothing to truncate"),
             }
         }
     }
@@ -544,7 +554,7 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
         assert_eq!(world.snapshots.get(&id), None, "server {id}");
         let last = server.ensemble.as_ref().unwrap().log_end;
         world.logs.get_mut(&id).unwrap().1 = u64::MAX / 2;
-        world.events.push_back((id, Event::LogDurable(last)));
+        world.events.push_back((id, Event::durable(last)));
         world.run(200);
         let (zxid, _) = world.snapshots[&id][0];
         assert!(zxid <= last, "server {id}: {zxid}");
@@ -614,7 +624,7 @@ fn an_observer_with_a_full_disk_stands_down_before_it_holds_too_much() {
     assert!(given >= held_max, "what was applied is the log's to take");
     world.room(1, u64::MAX / 2, false);
     let last = world.servers[&1].ensemble.as_ref().unwrap().log_end;
-    world.events.push_back((1, Event::LogDurable(last)));
+    world.events.push_back((1, Event::durable(last)));
     world.run(5_000);
     assert_eq!(world.servers[&1].standing(), Standing::Observing);
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
@@ -883,7 +893,7 @@ fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     assert_ne!(world.standings()[1], Standing::Leading, "nobody can lead without its vote");
     let last = ensemble.log_end;
     world.logs.get_mut(&1).unwrap().1 = u64::MAX / 2;
-    world.events.push_back((1, Event::LogDurable(last)));
+    world.events.push_back((1, Event::durable(last)));
     world.run(70_000);
     assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
 }

@@ -32,8 +32,8 @@ fn step(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     replica.settle(now);
     while let Some(action) = replica.poll_action() {
         match action {
-            Action::Append(batch) => {
-                replica.handle(now, Event::LogDurable(batch.last()));
+            Action::Log(Command::Append(batch)) => {
+                replica.handle(now, Event::durable(batch.last()));
                 break;
             }
             Action::ToShard(_, message) => told.push(message),
@@ -58,7 +58,7 @@ fn answered(told: &[ToShard]) -> Vec<(ConnectionId, ReplyKind)> {
 fn requests_of_others_come_between_the_steps_of_a_long_end() {
     let session = SessionId(7);
     let mut replica = with_session(session, 30_000);
-    replica.handle(at(1), Event::LogRoom { admit_through: 1 << 40, full: false });
+    replica.handle(at(1), Event::room(1 << 40, false));
     write(&mut replica, at(1), session, 1, OpCode::CLOSE_SESSION, Vec::new());
     // What comes behind it is answered neither before nor after.
     write(&mut replica, at(1), session, 2, OpCode::CREATE, create("/late", b"", AclList::OPEN, 1));
@@ -84,7 +84,7 @@ fn requests_of_others_come_between_the_steps_of_a_long_end() {
 fn a_long_end_that_was_interrupted_goes_on_after_the_restart() {
     let session = SessionId(7);
     let mut replica = with_session(session, ENDING_MS);
-    replica.handle(at(1), Event::LogRoom { admit_through: 1 << 40, full: false });
+    replica.handle(at(1), Event::room(1 << 40, false));
     write(&mut replica, at(1), session, 1, OpCode::SET_DATA, Vec::new());
     assert!(matches!(answered(&run(&mut replica, at(1)))[..], [(CONNECTION, ReplyKind::Last(_))]), "it is over");
     for secs in 1..=3 {
@@ -100,7 +100,7 @@ fn a_long_end_that_was_interrupted_goes_on_after_the_restart() {
 #[test]
 fn sessions_that_expire_together_end_a_few_at_a_time() {
     let mut replica = with_session(SessionId(7), 4000);
-    replica.handle(at(1), Event::LogRoom { admit_through: 1 << 40, full: false });
+    replica.handle(at(1), Event::room(1 << 40, false));
     for id in 100..110 {
         replica.pipeline.sessions_mut().add(SessionId(id), 4000, None, at(0).instant);
     }

@@ -29,7 +29,7 @@ impl World {
         if uses_keys {
             replica.pipeline.use_session_keys([id as u8; 16]);
         }
-        replica.handle(self.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+        replica.handle(self.now(), Event::room(u64::MAX / 2, false));
         self.servers.insert(id, replica);
     }
 

@@ -206,7 +206,7 @@ fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_th
     let mut world = World::new();
     let own = Membership::parse_text("server.1=0.0.0.0:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap();
     let mut replica = replica(1, &Arc::new(own), pipeline::Options::default(), world.now());
-    replica.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+    replica.handle(world.now(), Event::room(u64::MAX / 2, false));
     world.servers.insert(1, replica);
     world.run(4_000);
     assert_eq!(world.membership(3).version, 0x1_0000_0000);

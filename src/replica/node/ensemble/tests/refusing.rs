@@ -27,7 +27,7 @@ fn grown(up: &[i64]) -> World {
     let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
     let membership = world.servers[&1].ensemble.as_deref().unwrap().options.membership.clone();
     let mut first = replica_with(1, &membership, options.clone(), world.now(), old_tree(&options));
-    first.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+    first.handle(world.now(), Event::room(u64::MAX / 2, false));
     world.servers.insert(1, first);
     world.up = up.iter().copied().collect();
     world.run(5_000);
@@ -110,7 +110,7 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
         let membership = world.servers[&1].ensemble.as_deref().unwrap().options.membership.clone();
         for id in [2, 3] {
             let mut empty = replica(id, &membership, options.clone(), world.now());
-            empty.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+            empty.handle(world.now(), Event::room(u64::MAX / 2, false));
             world.servers.insert(id, empty);
         }
         world.run(5_000);

@@ -17,7 +17,7 @@ fn world(reconfig_enabled: bool, accept_unknown: bool) -> World {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2:observer\nversion=0";
     let membership = Arc::new(Membership::parse_text(text).unwrap());
     let mut stranger = replica(4, &membership, options, world.now());
-    stranger.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+    stranger.handle(world.now(), Event::room(u64::MAX / 2, false));
     world.servers.insert(4, stranger);
     world.logs.insert(4, (0, u64::MAX / 2));
     world.up.insert(4);

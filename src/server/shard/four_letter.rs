@@ -17,7 +17,6 @@ use crate::admin::status::{
 };
 use crate::admin::{self, Word};
 use crate::ids::{ServerId, SessionId, Zxid};
-use crate::latency::{Operations, Stages};
 use crate::replica::message::{
     Ask, ConnectionId, EnsembleReport, Gathered, Part, Question, ReplicaReport, ShardItem, Standing,
 };
@@ -28,33 +27,8 @@ use crate::time::{Instant, WallTime};
 use crate::tree::Version;
 
 use super::connection::{Connection, Queued, Stage};
-use super::read_meter::ReadMeter;
+use super::stats::ShardStats;
 use super::{Shard, SharedCounts, State, ToShardInbox, derived};
-
-/// A shard's metrics since startup or the last `srst`.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ShardStats {
-    pub(super) reads: ReadMeter,
-    pub(super) figures: Figures,
-    pub(super) operations: Operations,
-    pub(super) stages: Stages,
-    pub(super) packets_received: u64,
-    pub(super) packets_sent: u64,
-    pub(super) auth_failed: u64,
-    pub(super) response_bytes: Option<ResponseBytes>,
-}
-
-/// Size of a frame's length prefix. Apache's size metrics exclude it.
-pub(super) const LENGTH_FIELD_LEN: usize = 4;
-
-impl ShardStats {
-    /// Counts the frame of an answer.
-    pub(super) fn answered(&mut self, frame_len: usize) {
-        let len = frame_len.saturating_sub(LENGTH_FIELD_LEN) as u64;
-        ResponseBytes::record(&mut self.response_bytes, len);
-        self.figures.add(Counter::ResponseBytes, len);
-    }
-}
 
 /// A shard's part of an answer.
 #[derive(Debug)]

@@ -1,0 +1,49 @@
+//! The messages in the inboxes of the replica and of the log thread.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::quorum::Membership;
+use crate::replica::event::Reloaded;
+use crate::replica::message::ShardBatch;
+use crate::storage::core::{Command, Report};
+use crate::time::Instant;
+
+/// A message to the replica.
+pub(super) enum ToReplicaInbox {
+    /// From a shard.
+    Shard(ShardBatch),
+    /// From the log thread.
+    Log(LogMessage),
+    /// Finish the accepted requests, then exit.
+    Stop,
+    /// Exit as in a power failure: nothing more is made durable or sent.
+    Crash,
+}
+
+/// A message from the replica to the log thread.
+pub(super) enum LogCommand {
+    /// For the log core.
+    Core(Command),
+    /// Save these configurations before running later commands. Answered by [`LogMessage::Configured`] or
+    /// [`LogMessage::ConfigureFailed`].
+    Configure { committed: Arc<Membership>, last_seen: Option<Arc<Membership>> },
+    /// Exit at once, as in a power failure.
+    Crash,
+}
+
+/// A message from the log thread to the replica.
+pub(super) enum LogMessage {
+    /// From the log core.
+    Report(Report),
+    /// The state after a truncation.
+    Reloaded(Box<Reloaded>),
+    /// The configurations are durable.
+    Configured,
+    /// The configurations could not be saved. The reason was logged.
+    ConfigureFailed,
+    /// A disk operation lasted from the first to the second instant, which exceeds the warning threshold.
+    SlowDisk(Range<Instant>),
+    /// The disk failed. Pending records will never become durable.
+    Failed,
+}

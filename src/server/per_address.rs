@@ -1,0 +1,47 @@
+//! Counts client connections by address and port, for `maxClientCnxns`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+
+/// The kind of connections that a port accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Door {
+    /// No TLS (`clientPort`).
+    Plain,
+    /// TLS only (`secureClientPort`).
+    Secure,
+    /// Both, told apart by the first byte (`client.portUnification`).
+    Either,
+}
+
+/// Connection counts by client address. Updated when a connection opens or closes, never per request.
+#[derive(Debug, Default)]
+pub(super) struct PerAddress {
+    /// Each port is counted separately, as in Apache ZooKeeper.
+    counts: Mutex<BTreeMap<(IpAddr, bool), u32>>,
+}
+
+impl PerAddress {
+    /// Counts a new connection. Returns false if the address already has `max` connections (0: no limit).
+    pub(super) fn enter(&self, address: IpAddr, door: Door, max: u32) -> bool {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = counts.entry((address, door == Door::Secure)).or_insert(0);
+        if max > 0 && *count >= max {
+            return false;
+        }
+        *count += 1;
+        true
+    }
+
+    pub(super) fn leave(&self, address: IpAddr, door: Door) {
+        let key = (address, door == Door::Secure);
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = counts.get_mut(&key) {
+            *count -= 1;
+            if *count == 0 {
+                counts.remove(&key);
+            }
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! The event loop of the [`Replica`]: it passes incoming messages to the replica and performs the resulting actions. It
+//! is the replica's only source of time.
+
+mod output;
+mod stopwatch;
+
+use std::future::poll_fn;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use self::output::{ClientPorts, Output};
+pub(super) use self::stopwatch::Recovery;
+use self::stopwatch::Stopwatch;
+use super::acceptor::ClientPlaces;
+use super::disk_watch::{DiskWatch, HangWatch};
+use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
+use super::meters::Meters;
+use super::options::PeerOptions;
+use super::peers::Peers;
+use super::shard::{SharedCounts, ToShardInbox};
+use crate::replica::message::ToShard;
+use crate::replica::{Event, Now, Replica};
+use crate::rt::clock;
+use crate::rt::executor::{Shift, timeout, yield_now};
+use crate::rt::inbox::{Receiver, Sender};
+use crate::rt::listener::Listener;
+use crate::rt::memory::Memory;
+use crate::storage::core::{Command, Report};
+use crate::time::Instant;
+
+/// Messages taken in one go: all of them join one group commit.
+const INBOX_TAKE_MAX: usize = 1024;
+
+/// The shell's channels and settings.
+pub(super) struct Wiring {
+    pub(super) shards: Vec<Sender<ToShardInbox>>,
+    pub(super) log: Sender<LogCommand>,
+    /// Maximum time between two ticks of the replica.
+    pub(super) tick: Duration,
+    pub(super) drain_timeout: Duration,
+    /// How long recovery took, for the operator.
+    pub(super) recovery: Recovery,
+    /// The other servers; `None` for a standalone server.
+    pub(super) ensemble: Option<EnsembleWiring>,
+    /// State shared with the shards and their four-letter commands.
+    pub(super) shared: Arc<SharedCounts>,
+    /// Detects log operations that hang for longer than `sync_warning`.
+    pub(super) disk_watch: Arc<DiskWatch>,
+    pub(super) sync_warning: Duration,
+    /// Whether `mntr` is allowed.
+    pub(super) is_monitored: bool,
+}
+
+/// The additional wiring of an ensemble member.
+pub(super) struct EnsembleWiring {
+    pub(super) peers: PeerOptions,
+    pub(super) election_port: Vec<Listener>,
+    /// Where the log is, for learners that need more of it than is in memory.
+    pub(super) log_folder: PathBuf,
+    /// The task that manages the client ports.
+    pub(super) doorman: Sender<ClientPlaces>,
+}
+
+/// Maximum tick interval in an ensemble, for votes and links. The replica can request an earlier tick.
+const MEMBER_TICK: Duration = Duration::from_millis(50);
+
+/// Runs the replica until the server stops or the log fails.
+pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, wiring: Wiring) {
+    let mut shell = Shell::new(replica, wiring);
+    let mut messages = Vec::with_capacity(INBOX_TAKE_MAX);
+    // A member sends its first votes before any event arrives.
+    shell.output.perform(&mut shell.replica).await;
+    let last_command = loop {
+        if shell.wait(&mut inbox, &mut messages).await.is_break() {
+            break LogCommand::Core(Command::Close);
+        }
+        let now = Now { instant: clock::now(), wall: clock::wall() };
+        shell.woken = now.instant;
+        if messages.drain(..).try_for_each(|message| shell.receive(now, message)).is_break() {
+            // Acknowledge nothing that is not durable. The shards close their connections and the server stops.
+            break LogCommand::Crash;
+        }
+        for event in shell.output.peers.as_ref().map(Peers::take).unwrap_or_default() {
+            shell.replica.handle(now, event);
+        }
+        shell.tick_replica(now);
+        shell.watch_resources(now);
+        shell.end_turn().await;
+        if shell.stop_at.is_some_and(|stop_at| shell.replica.is_drained() || now.instant >= stop_at) {
+            break LogCommand::Core(Command::Close);
+        }
+    };
+    let _ = shell.output.log.send(last_command).await;
+    for shard in &shell.output.shards {
+        let _ = shard.send(ToShardInbox::Replica(ToShard::Stop)).await;
+    }
+}
+
+/// The state of the event loop.
+struct Shell {
+    replica: Replica,
+    output: Output,
+    disk_watch: Arc<DiskWatch>,
+    hangs: HangWatch,
+    memory: Option<Memory>,
+    shift: Shift,
+    /// When the current turn began.
+    woken: Instant,
+    /// The interval of the replica's ticks, and the next one.
+    tick: Duration,
+    next_tick: Instant,
+    /// The same for the log's ticks.
+    log_tick: Duration,
+    next_log_tick: Instant,
+    /// The replica gets no tick before this instant.
+    quiet_until: Instant,
+    drain_timeout: Duration,
+    /// Set during a shutdown: when to stop even if requests are unfinished.
+    stop_at: Option<Instant>,
+}
+
+impl Shell {
+    fn new(replica: Replica, wiring: Wiring) -> Self {
+        let tick = if wiring.ensemble.is_some() { wiring.tick.min(MEMBER_TICK) } else { wiring.tick };
+        let (client_ports, peers) = wiring
+            .ensemble
+            .map(|ensemble| {
+                let client_ports = ClientPorts::new(&ensemble.peers, ensemble.doorman);
+                (client_ports, Peers::start(ensemble.peers, ensemble.election_port, ensemble.log_folder))
+            })
+            .unzip();
+        let started = clock::now();
+        let output = Output {
+            shards: wiring.shards,
+            to_wake: Vec::new(),
+            log: wiring.log,
+            watch: Stopwatch::new(&wiring.recovery, replica.published_version().zxid(), started),
+            meters: wiring.is_monitored.then(Meters::default),
+            peers,
+            client_ports,
+            shared: wiring.shared,
+            lease: Instant(0),
+        };
+        Self {
+            replica,
+            output,
+            disk_watch: wiring.disk_watch,
+            hangs: HangWatch::new(wiring.sync_warning),
+            memory: Memory::find(),
+            shift: Shift::default(),
+            woken: started,
+            tick,
+            next_tick: started + tick,
+            log_tick: wiring.tick,
+            next_log_tick: started + wiring.tick,
+            quiet_until: started,
+            drain_timeout: wiring.drain_timeout,
+            stop_at: None,
+        }
+    }
+
+    /// Waits for messages, an event from another server or the next timer. Breaks if the inbox is closed.
+    async fn wait(
+        &mut self,
+        inbox: &mut Receiver<ToReplicaInbox>,
+        messages: &mut Vec<ToReplicaInbox>,
+    ) -> ControlFlow<()> {
+        let peers = self.output.peers.as_ref();
+        // Only a tick advances a member's timers. While ticks are suppressed, an overdue timer would make this loop spin.
+        let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
+        let timer = self.replica.next_timer().filter(|_| has_timers);
+        let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
+        let done = clock::now();
+        if let Some(meters) = &mut self.output.meters {
+            meters.end_turn(&self.replica, peers, self.woken, done);
+        }
+        // A shard on this executor runs in the same task. It and the log may keep that task busy without a pause.
+        let gave_way = self.shift.worked(done.since(self.woken)).await;
+        let mut has_waited = false;
+        let arrived = poll_fn(|cx| {
+            let has_events = peers.is_some_and(|peers| peers.poll_ready(cx).is_ready());
+            match inbox.poll_recv_many(cx, messages, INBOX_TAKE_MAX) {
+                Poll::Pending if has_events => Poll::Ready(Ok(0)),
+                arrived => {
+                    has_waited |= arrived.is_pending();
+                    arrived
+                }
+            }
+        });
+        if matches!(timeout(due.since(done), arrived).await, Some(Err(_))) {
+            return ControlFlow::Break(());
+        }
+        if !has_waited && !gave_way && peers.is_some() {
+            // Peer sockets are polled only while this task waits, and a busy replica never waits.
+            yield_now().await;
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Passes a message to the replica. Breaks if the server must stop at once.
+    fn receive(&mut self, now: Now, message: ToReplicaInbox) -> ControlFlow<()> {
+        match message {
+            ToReplicaInbox::Shard(batch) => self.replica.handle(now, Event::Shard(batch)),
+            ToReplicaInbox::Log(LogMessage::Report(report)) => {
+                self.output.watch.reported(&report, now.instant);
+                if let Report::Durable { through, took } = report {
+                    self.output.measure(|meters| meters.durable(through, took, now.instant));
+                }
+                self.replica.handle(now, Event::Log(report));
+            }
+            ToReplicaInbox::Log(LogMessage::Reloaded(state)) => self.replica.handle(now, Event::Reloaded(state)),
+            ToReplicaInbox::Log(LogMessage::Configured) => self.replica.handle(now, Event::Configured),
+            ToReplicaInbox::Log(LogMessage::ConfigureFailed) => self.replica.handle(now, Event::ConfigureFailed),
+            ToReplicaInbox::Log(LogMessage::SlowDisk(span)) => {
+                if self.hangs.note_slow(span) {
+                    self.output.watch.count_slow_operation();
+                }
+            }
+            ToReplicaInbox::Stop => self.stop_at = Some(now.instant + self.drain_timeout),
+            ToReplicaInbox::Log(LogMessage::Failed) | ToReplicaInbox::Crash => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Sends the replica a tick if one is due.
+    fn tick_replica(&mut self, now: Now) {
+        if now.instant.since(self.next_tick) > self.log_tick {
+            // A very late tick means that the machine was paused. Heartbeats may still be unread, so delay all timeouts
+            // until they can be read.
+            self.quiet_until = now.instant + self.log_tick;
+        }
+        if now.instant >= self.next_tick || self.replica.next_timer().is_some_and(|timer| timer <= now.instant) {
+            self.next_tick = now.instant + self.tick;
+            if self.stop_at.is_none() && now.instant >= self.quiet_until {
+                self.replica.handle(now, Event::Tick);
+            }
+        }
+    }
+
+    /// Periodically measures the memory, looks for a hanging disk and sends the log a tick.
+    fn watch_resources(&mut self, now: Now) {
+        let is_due = now.instant >= self.next_log_tick;
+        if (is_due || self.replica.wants_memory_measured())
+            && let Some(usage) = self.memory.as_ref().and_then(Memory::usage)
+        {
+            self.replica.measured_memory(now, usage.used, usage.most);
+        }
+        if !is_due {
+            return;
+        }
+        self.next_log_tick = now.instant + self.log_tick;
+        if self.hangs.look(&self.disk_watch, now.instant) {
+            self.output.watch.count_slow_operation();
+        }
+        // The tick makes a full log check for space again. Skip it if the log is busy: ticks must never fill its inbox.
+        if self.output.log.is_empty() {
+            let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
+        }
+    }
+
+    /// Lets the replica start its next batch, and performs the actions of this turn.
+    async fn end_turn(&mut self) {
+        let handled = clock::now();
+        self.output.measure(|meters| meters.handled(handled));
+        self.replica.settle(Now { instant: handled, wall: clock::wall() });
+        if let Some(peers) = &self.output.peers {
+            peers.pause_between_reads(self.replica.read_pause());
+        }
+        self.output.perform(&mut self.replica).await;
+        self.output.grant_lease(self.replica.serves_until()).await;
+    }
+}

@@ -1,0 +1,159 @@
+//! Timing metrics for the log and for elections. The shell measures them because the replica has no clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::admin::figures::{Counter, Figures, Measure};
+use crate::ids::Zxid;
+use crate::latency::{Stage, Stages, Tally};
+use crate::replica::message::{Gathered, Part, Question, Standing};
+use crate::rt::clock;
+use crate::storage::core::{Command, Report};
+use crate::storage::disk::Took;
+use crate::time::Instant;
+
+/// Startup metrics.
+pub(in crate::server) struct Recovery {
+    pub(in crate::server) took: Duration,
+    pub(in crate::server) snapshot_took: Duration,
+    pub(in crate::server) log_took: Duration,
+    /// Replayed from the log.
+    pub(in crate::server) transactions: u64,
+}
+
+/// The metrics, and the start times of running operations.
+pub(super) struct Stopwatch {
+    figures: Figures,
+    stages: Stages,
+    /// Sessions that had expired when the figures were reset.
+    expired_before: u64,
+    mismatches_before: u64,
+    snapshot_begun: Option<Instant>,
+    /// When the current election began, and when the server stopped serving clients.
+    electing_since: Option<Instant>,
+    unavailable_since: Option<Instant>,
+    /// When the leader was elected, until this server serves clients under it.
+    elected_at: Option<Instant>,
+    /// Election times that wait until the role is known, because observers do not report them.
+    elections: Tally,
+    /// The last transaction that is durable.
+    durable: Zxid,
+}
+
+impl Stopwatch {
+    pub(super) fn new(recovery: &Recovery, durable: Zxid, now: Instant) -> Self {
+        let mut figures = Figures::default();
+        figures.record(Measure::StartupSnapshotLoadTime, recovery.snapshot_took.as_micros() as u64);
+        figures.record(Measure::DbInitTime, recovery.took.as_micros() as u64);
+        if recovery.transactions > 0 {
+            figures.record(Measure::StartupTxnsLoadTime, recovery.log_took.as_micros() as u64);
+            figures.record(Measure::StartupTxnsLoaded, recovery.transactions);
+        }
+        Self {
+            figures,
+            stages: Stages::default(),
+            expired_before: 0,
+            mismatches_before: 0,
+            snapshot_begun: None,
+            electing_since: Some(now),
+            unavailable_since: Some(now),
+            elected_at: None,
+            elections: Tally::default(),
+            durable,
+        }
+    }
+
+    /// An election has named a leader.
+    pub(super) fn elected(&mut self, now: Instant) {
+        self.elected_at = Some(now);
+        if let Some(since) = self.electing_since.take() {
+            self.elections.record(now.since(since).as_micros() as u64);
+        }
+    }
+
+    /// Records a change of role.
+    pub(super) fn role_changed(&mut self, standing: Standing, now: Instant) {
+        match standing {
+            Standing::Standalone => {}
+            Standing::Looking | Standing::ReadOnly => {
+                self.electing_since.get_or_insert(now);
+                self.unavailable_since.get_or_insert(now);
+            }
+            Standing::Leading | Standing::Following | Standing::Observing => {
+                let elections = std::mem::take(&mut self.elections);
+                if standing != Standing::Observing {
+                    self.figures.add_tally(Measure::ElectionTime, &elections);
+                }
+                let elected_at = self.elected_at.take();
+                if let Some(since) = self.unavailable_since.take() {
+                    let passed = |since: Instant| now.since(since).as_micros() as u64;
+                    self.figures.record(Measure::UnavailableTime, passed(since));
+                    match (standing, elected_at) {
+                        (Standing::Leading, _) => self.figures.record(Measure::LeaderUnavailableTime, passed(since)),
+                        (Standing::Following, Some(at)) => self.figures.record(Measure::FollowerSyncTime, passed(at)),
+                        (Standing::Observing, Some(at)) => self.figures.record(Measure::ObserverSyncTime, passed(at)),
+                        _ => {}
+                    }
+                }
+            }
+        }
+    }
+
+    /// A frame of the log is durable.
+    fn wrote(&mut self, through: Zxid, took: Took) {
+        let before = std::mem::replace(&mut self.durable, through);
+        let first = if before.epoch() == through.epoch() { before.counter() } else { 0 };
+        self.figures.record(Measure::SyncBatchSize, u64::from(through.counter().saturating_sub(first)));
+        if let Some(write) = took.write {
+            self.stages.record_n(Stage::LogWrite, write, 1);
+        }
+        if let Some(sync) = took.sync {
+            self.stages.record_n(Stage::Sync, sync, 1);
+            self.figures.record(Measure::SyncTime, sync.as_micros() as u64);
+        }
+    }
+
+    /// Records a command on its way to the log.
+    pub(super) fn commanded(&mut self, command: &Command) {
+        match command {
+            Command::Snapshot(_) => self.snapshot_begun = Some(clock::now()),
+            // Both cancel a running snapshot.
+            Command::Truncate { .. } | Command::Install { .. } => self.snapshot_begun = None,
+            _ => {}
+        }
+    }
+
+    /// Records a report from the log.
+    pub(super) fn reported(&mut self, report: &Report, now: Instant) {
+        match *report {
+            Report::Durable { through, took } => self.wrote(through, took),
+            Report::SnapshotDone(_) | Report::SnapshotFailed { .. } => {
+                if let Some(begun) = self.snapshot_begun.take() {
+                    self.figures.record(Measure::SnapshotTime, now.since(begun).as_micros() as u64);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn count_slow_operation(&mut self) {
+        self.figures.add(Counter::SlowSyncs, 1);
+    }
+
+    /// Adds these metrics to the answer to `question`. `srst` resets them first.
+    pub(super) fn add_to(&mut self, question: Question, gathered: &mut Gathered) {
+        let expired = gathered.replica.expired_count;
+        let mismatches = gathered.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);
+        if question == Question::ResetStats {
+            self.figures.reset();
+            self.stages.reset();
+            self.expired_before = expired;
+            self.mismatches_before = mismatches;
+        }
+        let mut figures = self.figures.clone();
+        figures.add(Counter::StaleSessionsExpired, expired - self.expired_before);
+        figures.add(Counter::DigestMismatches, mismatches - self.mismatches_before);
+        gathered.parts.push(Part(Arc::new(figures)));
+        gathered.replica.stages.merge(&self.stages);
+    }
+}

@@ -1,0 +1,112 @@
+//! Encrypts the responses of a TLS connection.
+//!
+//! Responses always collect as plaintext in `out`. They are encrypted (sealed) piece by piece when the socket is ready.
+//! So a slow client's backlog is counted in the same way with and without TLS.
+//!
+//! **Each answer and each event starts a new record.** OpenSSL reads a whole record from the socket and keeps what the caller did not ask
+//! for. kazoo and the C client take one answer, then wait for the socket: an answer that is already in OpenSSL's buffer would stay there
+//! until the next one arrives. The records of many answers still leave with one system call.
+
+use crate::tls::Session;
+use crate::tls::session::RECORD_MAX;
+
+/// With this many bytes of answers sealed, the rest waits until the socket has taken them. The last record may exceed it.
+pub(super) const SEAL_MAX: usize = 256 << 10;
+
+/// A connection's TLS session and its unsent records. A writer task runs while there are any.
+#[derive(Debug)]
+pub(super) struct Secured {
+    session: Box<Session>,
+    sealed: Vec<u8>,
+    /// Bytes at the front of the connection's `out` that are sealed already.
+    taken: usize,
+    /// Bytes after them that belong to the same frame.
+    frame_rest: usize,
+}
+
+impl Secured {
+    pub(super) fn new(session: Box<Session>) -> Self {
+        Self { session, sealed: Vec::new(), taken: 0, frame_rest: 0 }
+    }
+
+    /// The next bytes for the socket: the remaining records, or the records for the next piece of `plain`. Sealed bytes
+    /// are removed from `plain` only once they make up half of it, which keeps the cost per byte constant.
+    pub(super) fn unsent(&mut self, plain: &mut Vec<u8>) -> &mut Vec<u8> {
+        if self.sealed.is_empty() {
+            self.seal(plain);
+            if self.taken == plain.len() {
+                plain.clear();
+                self.taken = 0;
+            } else if self.taken >= plain.len() - self.taken {
+                plain.drain(..self.taken);
+                self.taken = 0;
+            }
+        }
+        &mut self.sealed
+    }
+
+    /// Seals the next piece of `plain`. No record spans two frames.
+    fn seal(&mut self, plain: &[u8]) {
+        let end = plain.len().min(self.taken + SEAL_MAX);
+        while self.taken < end {
+            let rest = &plain[self.taken..];
+            if self.frame_rest == 0 {
+                self.frame_rest = frame_len(rest);
+            }
+            // Seal whole records, so that a piece never ends in the middle of one.
+            let record = &rest[..self.frame_rest.min(RECORD_MAX)];
+            self.session.seal(record);
+            self.taken += record.len();
+            self.frame_rest -= record.len();
+        }
+        self.session.unsent(&mut self.sealed);
+    }
+
+    /// The TLS session, to decrypt what arrives.
+    pub(super) fn session(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    /// Discards unsent data.
+    pub(super) fn forget(&mut self) {
+        (self.sealed, self.taken, self.frame_rest) = (Vec::new(), 0, 0);
+    }
+
+    /// See [`Session::is_worn`].
+    pub(super) fn is_worn(&self) -> bool {
+        self.session.is_worn()
+    }
+
+    /// Whether there is something to send besides answers.
+    pub(super) fn wants_to_say(&self) -> bool {
+        !self.sealed.is_empty() || self.session.wants_to_say()
+    }
+
+    /// The remaining records, followed by `close_notify`.
+    pub(super) fn last_records(&mut self) -> Vec<u8> {
+        let mut records = std::mem::take(&mut self.sealed);
+        self.session.end(&mut records);
+        records
+    }
+}
+
+/// The length of the first frame in `plain`. The output of a four-letter command is unframed and comes last. Read as a
+/// length, its text exceeds the buffer, so it counts as one frame.
+fn frame_len(plain: &[u8]) -> usize {
+    let len = plain.first_chunk().map_or(u32::MAX, |head| u32::from_be_bytes(*head));
+    plain.len().min(4 + len as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_and_text() {
+        assert_eq!(frame_len(&[0, 0, 0, 2, 7, 8, 0, 0]), 6);
+        assert_eq!(frame_len(&[0, 0, 0, 0, 0, 0, 0, 1, 9]), 4);
+        assert_eq!(frame_len(b"imok"), 4);
+        assert_eq!(frame_len(b"Zookeeper version: 3"), 20);
+        assert_eq!(frame_len(b"no"), 2);
+    }
+}
