@@ -875,7 +875,8 @@ impl World {
                     }
                     self.trace(|| format!("server {server} has not written its snapshot of {zxid}: {error}"));
                 }
-                Report::Purged { .. } | Report::Kept { .. } => {}
+                // These only cause log messages.
+                Report::Purged { .. } | Report::Kept { .. } => continue,
                 Report::Truncated { through } => {
                     let truncated = self.ledger.truths[server].truncate(through);
                     self.check(truncated);
