@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Counts that do not flutter, compared with the committed ones (benches/counts.baseline).
 
     benches/counts                    all of them, about 3 minutes; fails beyond the tolerance
@@ -31,14 +30,11 @@ import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(HERE)
-BASELINE = os.path.join(HERE, "counts.baseline")
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
+from tests import ROOT
+from tests.lib.bench_binary import bench_binary
+from tests.lib.servers import Server, four_letters
 
-from bench_binary import bench_binary  # noqa: E402
-from servers import Server, four_letters  # noqa: E402
-
+BASELINE = os.path.join(ROOT, "benches", "counts.baseline")
 # Works of benches/counted under callgrind: name, work, function whose instructions count, turns.
 INSTRUCTIONS = [
     ("getData", "getData", "counted_turns", 4000),

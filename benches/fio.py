@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Log efficiency: our log's appends beside fio's writes of the same length, in turn, on one file system.
 
     fio-profiles/run                              all profiles, about 8 minutes
@@ -25,11 +24,8 @@ import statistics
 import subprocess
 import sys
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(HERE)
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-
-from bench_binary import bench_binary  # noqa: E402
+from tests import ROOT
+from tests.lib.bench_binary import bench_binary
 
 SIZES = [4 << 10, 8 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20]
 TARGET = 0.9
@@ -70,7 +66,7 @@ class Bench:
                            SECONDS_A_RUN=f"{round(self.seconds * 1000)}ms")
         command = self.chrt + ["fio", "--output-format=json"]
         command += [f"--section={section}"] if section else []
-        run = subprocess.run(command + [os.path.join(HERE, profile)], env=environment, capture_output=True, text=True)
+        run = subprocess.run(command + [os.path.join(ROOT, "fio-profiles", profile)], env=environment, capture_output=True, text=True)
         if run.returncode != 0:
             sys.exit(f"fio-profiles/run: fio {profile} {section or ''} failed:\n{run.stdout}{run.stderr}")
         # Notes of fio may stand before the JSON.

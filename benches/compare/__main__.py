@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Ours beside Apache ZooKeeper: every row of the table of targets, in one run, on one machine, as ratios.
 
     benches/compare/run                        all rows, three rounds (half an hour)
@@ -24,15 +23,13 @@ import sys
 import time
 import traceback
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "lib"))
-import machine  # noqa: E402
-from begin import set_up  # noqa: E402
-from figures import Samples, markdown, number  # noqa: E402
-from load import Load  # noqa: E402
-from rows import ROWS, SWEEP  # noqa: E402
-from sides import HEAP, KINDS, NAMES, ROOT, server_binary  # noqa: E402
-from stages import RATE, SNAPSHOT_RATE, STAGES, WRITE_PERCENT, Stages, Times  # noqa: E402
+from benches.compare.lib import machine
+from benches.compare.lib.begin import set_up
+from benches.compare.lib.figures import Samples, markdown, number
+from benches.compare.lib.load import Load
+from benches.compare.lib.rows import ROWS, SWEEP
+from benches.compare.lib.sides import HEAP, KINDS, NAMES, ROOT, server_binary
+from benches.compare.lib.stages import RATE, SNAPSHOT_RATE, STAGES, WRITE_PERCENT, Stages, Times
 
 OUT = os.path.join(ROOT, "target", "compare")
 MARKS = ("<!-- benches/compare/run --readme writes this -->", "<!-- to here -->")

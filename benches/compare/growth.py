@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """How cost grows: with connections, znodes, payload, children, watches, members, and with concurrency beside Apache
 ZooKeeper.
 
@@ -20,16 +19,13 @@ import statistics
 import sys
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "lib"))
-import machine  # noqa: E402
-import plot  # noqa: E402
-from begin import set_up  # noqa: E402
-from figures import number, plain, with_unit  # noqa: E402
-from load import Load  # noqa: E402
-from sides import ROOT, One, Three, server_binary  # noqa: E402
-from client import OK, Client  # noqa: E402
-from frames import OPEN, Op, create_body, path_watch, set_data_body  # noqa: E402
+from benches.compare.lib import machine, plot
+from benches.compare.lib.begin import set_up
+from benches.compare.lib.figures import number, plain, with_unit
+from benches.compare.lib.load import Load
+from benches.compare.lib.sides import ROOT, One, Three, server_binary
+from tests.lib.client import OK, Client
+from tests.lib.frames import OPEN, Op, create_body, path_watch, set_data_body
 
 OUT = os.path.join(ROOT, "target", "compare")
 SESSION_MS = 40_000

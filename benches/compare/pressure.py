@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Under pressure it stays up: overload, a snapshot beside load, a storm of watches.
 
     benches/compare/pressure                   all three (four minutes)
@@ -17,15 +16,13 @@ import sys
 import threading
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "lib"))
-import machine  # noqa: E402
-from begin import set_up  # noqa: E402
-from figures import with_unit  # noqa: E402
-from load import Load, results_of  # noqa: E402
-from sides import ROOT, One, server_binary  # noqa: E402
-from client import OK, Client  # noqa: E402
-from frames import Op, multi_body, path_watch, set_data_body  # noqa: E402
+from benches.compare.lib import machine
+from benches.compare.lib.begin import set_up
+from benches.compare.lib.figures import with_unit
+from benches.compare.lib.load import Load, results_of
+from benches.compare.lib.sides import ROOT, One, server_binary
+from tests.lib.client import OK, Client
+from tests.lib.frames import Op, multi_body, path_watch, set_data_body
 
 OUT = os.path.join(ROOT, "target", "compare")
 NEVER = 100_000_000

@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 """Drives real command line clients against a server: Debian's zkCli (Java), Debian's cli_mt (C), and our shell.
 
-    tests/clients/run                          against our server
-    tests/clients/run --server apache          against Debian's, to see whether the script itself is right
-    tests/clients/run --client zkcli --client shell --client cli_mt    only these
+    tests/py clients                          against our server
+    tests/py clients --server apache          against Debian's, to see whether the script itself is right
+    tests/py clients --client zkcli --client shell --client cli_mt    only these
 
 Each client gets a script: a line is typed, and what it says has to match the patterns that stand with the line, in their
 order, before the next line is typed. zkCli and our shell have the same script, against a fresh server each. Nothing sleeps:
@@ -21,10 +20,8 @@ import sys
 import threading
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-from servers import Server, free_port  # noqa: E402
+from tests import ROOT
+from tests.lib.servers import Server, free_port
 
 ZKCLI = "/usr/share/zookeeper/bin/zkCli.sh"
 CLI_MT = "/usr/lib/zookeeper/bin/cli_mt"

@@ -1,12 +1,11 @@
-#!/usr/bin/env python3
 """Runs kazoo's own test suite (from its source distribution on PyPI) against our server and compares with what passes against
 Debian's Apache ZooKeeper.
 
-    tests/clients/kazoo_suite                      against ours, one server; fails if a test fails that passes with Apache
-    tests/clients/kazoo_suite --server apache      the same against Debian's, to see whether the suite itself is well
-    tests/clients/kazoo_suite --cluster 3          three servers
-    tests/clients/kazoo_suite --server apache --record    writes kazoo_baseline_<cluster>.txt anew
-    tests/clients/kazoo_suite --select 'test_lock or test_party'
+    tests/py clients.kazoo_suite                      against ours, one server; fails if a test fails that passes with Apache
+    tests/py clients.kazoo_suite --server apache      the same against Debian's, to see whether the suite itself is well
+    tests/py clients.kazoo_suite --cluster 3          three servers
+    tests/py clients.kazoo_suite --server apache --record    writes kazoo_baseline_<cluster>.txt anew
+    tests/py clients.kazoo_suite --select 'test_lock or test_party'
 
 kazoo's harness starts `java ... QuorumPeerMain zoo.cfg`. A `java` of our own, first in PATH, starts the server that is to be
 tested in its place. The suite is split over two processes, each with its own server; a test that fails is tried again alone,
@@ -30,11 +29,10 @@ import tempfile
 import time
 import xml.etree.ElementTree as ElementTree
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-from servers import free_port  # noqa: E402
+from tests import ROOT
+from tests.lib.servers import free_port
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 KAZOO = "2.11.0"
 # What the suite imports. pyOpenSSL: the last before X509.add_extensions went, which kazoo's harness calls.
 PACKAGES = ["pytest==9.2.0", "pytest-timeout==2.4.0", "pyjks==20.0.0", "pyOpenSSL==24.2.1", "objgraph==3.7.0",
@@ -267,7 +265,7 @@ def read_list(file):
 def record(options, results):
     with open(baseline_file(options), "w") as file:
         file.write(f"# kazoo {KAZOO}'s own tests with {options.cluster} server(s) of Debian's zookeeper package.\n"
-                   f"# Written by: tests/clients/kazoo_suite --server apache --cluster {options.cluster} --record\n")
+                   f"# Written by: tests/py clients.kazoo_suite --server apache --cluster {options.cluster} --record\n")
         if options.cluster == 1:
             file.write("# Those that fail need an ensemble (a second host, reconfig, read-only mode): see kazoo_baseline_3.txt.\n")
         for test, (outcome, message) in sorted(results.items()):

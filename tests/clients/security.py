@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 """Clients with TLS and SASL: who is let in, as whom, and that nobody is harmed by those who are not.
 
-    tests/clients/security                          against our server
-    tests/clients/security --server apache          against Debian's, to see whether the cases themselves are right
-    tests/clients/security --case tls_identities    only these
+    tests/py clients.security                          against our server
+    tests/py clients.security --server apache          against Debian's, to see whether the cases themselves are right
+    tests/py clients.security --case tls_identities    only these
 
 Drives raw frames over Python's TLS, kazoo, openssl s_client and Debian's zkCli; the stores and certificates are those of tests/stores.
 The cases tls_load_* put the same load on a server through client libraries in several languages (tests/clients/tls). A client that the
@@ -13,8 +12,8 @@ Nothing sleeps: every wait is for bytes, an end or a state, and bounded.
 
 import argparse
 import contextlib
-import itertools
 import hashlib
+import itertools
 import os
 import re
 import shutil
@@ -26,14 +25,13 @@ import tempfile
 import time
 import traceback
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-STORES = os.path.join(ROOT, "tests", "stores")
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-import frames  # noqa: E402
-from frames import CLOSED, OPEN, SILENT, Op  # noqa: E402
-from servers import JVM_FLAGS, Server, four_letters, free_port, zoo_binary  # noqa: E402
+from tests import ROOT
+from tests.lib import frames
+from tests.lib.frames import CLOSED, OPEN, SILENT, Op
+from tests.lib.servers import JVM_FLAGS, Server, four_letters, free_port, zoo_binary
 
+HERE = os.path.dirname(os.path.abspath(__file__))
+STORES = os.path.join(ROOT, "tests", "stores")
 PASSWORD = "apassword"
 PATIENCE = 20.0
 NETTY = [f"/usr/share/java/netty-{part}.jar" for part in (
@@ -505,7 +503,7 @@ def case_tls_load_rust(kind):
     """See put_load. A client written in Rust, with rustls. Its first build takes minutes, so it only runs if it is named or was built before."""
     program = os.path.join(ROOT, "target", "tls_load_rust", "debug", "load")
     if "tls_load_rust" not in sys.argv and not os.path.exists(program):
-        raise Skipped("its build takes minutes: tests/clients/security --case tls_load_rust")
+        raise Skipped("its build takes minutes: tests/py clients.security --case tls_load_rust")
     subprocess.run(["cargo", "build", "--locked", "-q", "--target-dir", os.path.join(ROOT, "target", "tls_load_rust")],
                    cwd=os.path.join(HERE, "tls", "rust"), check=True, timeout=1200)
     put_load(kind, [program, "{address}", store("ca.pem"), store("client.pem")])

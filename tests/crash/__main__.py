@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
 """Kills a server with SIGKILL in the middle of its work, again and again, and checks what it remembers.
 
-    tests/crash/run                            40 rounds against ours
-    tests/crash/run --rounds 200               as in the acceptance
-    tests/crash/run --server apache --rounds 10      against Debian's, to see whether the checker itself is right
-    tests/crash/run --seed 7 --keep            the same load again; keep the data folder (its place is printed)
-    tests/crash/run --sabotage                 the checker's own test: the data folder is put back to an older state, which must
+    tests/py crash                            40 rounds against ours
+    tests/py crash --rounds 200               as in the acceptance
+    tests/py crash --server apache --rounds 10      against Debian's, to see whether the checker itself is right
+    tests/py crash --seed 7 --keep            the same load again; keep the data folder (its place is printed)
+    tests/py crash --sabotage                 the checker's own test: the data folder is put back to an older state, which must
                                                be found out
 
 Each round: start (in some rounds killed while it still recovers, and started again); compare all znodes with what was
@@ -32,14 +31,24 @@ import time
 import zlib
 from collections import Counter, deque
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, HERE)
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-from frames import (OPEN, Op, acl, connect_request, create_body, frame, multi_body, path_version,  # noqa: E402
-                    path_watch, request, set_acl_body, set_data_body, string, vector)
-from model import OK, VERSION, Model  # noqa: E402
-from servers import Server, four_letters  # noqa: E402
+from tests.crash.model import OK, VERSION, Model
+from tests.lib.frames import (
+    OPEN,
+    Op,
+    acl,
+    connect_request,
+    create_body,
+    frame,
+    multi_body,
+    path_version,
+    path_watch,
+    request,
+    set_acl_body,
+    set_data_body,
+    string,
+    vector,
+)
+from tests.lib.servers import Server, four_letters
 
 TOP = "/crash"
 SHARED = "/crash/shared"
@@ -592,7 +601,7 @@ def main():
     parser.add_argument("--keep", action="store_true", help="keep the data folder")
     options = parser.parse_args()
     if not options.sabotage and not options.no_self_test:
-        self_test = subprocess.run([sys.executable, __file__, "--server", options.server, "--rounds", "3", "--sabotage"])
+        self_test = subprocess.run([sys.executable, "-m", __package__, "--server", options.server, "--rounds", "3", "--sabotage"])
         if self_test.returncode != 0:
             print("WRONG the checker does not find a loss that it was given: its verdict is worth nothing")
             return 1

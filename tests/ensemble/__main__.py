@@ -1,13 +1,12 @@
-#!/usr/bin/env python3
 """Real servers as an ensemble, through what happens to ensembles, under the load of concurrent clients.
 
-    tests/ensemble/run                                     three of ours (five, or with observers, where a scenario says so)
-    tests/ensemble/run --kinds apache,apache,apache        Debian's, to see whether the tests themselves are right
-    tests/ensemble/run --kinds zoo,apache,zoo              mixed
-    tests/ensemble/run --only kill --only pause            those whose names contain one of the words
-    tests/ensemble/run --long --rounds 20                  all of them, again and again
-    tests/ensemble/run --parallel 2                        two scenarios at a time
-    tests/ensemble/run --list
+    tests/py ensemble                                     three of ours (five, or with observers, where a scenario says so)
+    tests/py ensemble --kinds apache,apache,apache        Debian's, to see whether the tests themselves are right
+    tests/py ensemble --kinds zoo,apache,zoo              mixed
+    tests/py ensemble --only kill --only pause            those whose names contain one of the words
+    tests/py ensemble --long --rounds 20                  all of them, again and again
+    tests/py ensemble --parallel 2                        two scenarios at a time
+    tests/py ensemble --list
 
 After each scenario: every acknowledged write is there; each key's history is linearisable; no session has seen time go back, on
 whichever servers it was; ephemerals are those of living sessions; sequence numbers are unique; all members hold the same tree
@@ -23,24 +22,17 @@ import struct
 import subprocess
 import sys
 import time
+import unittest
 from contextlib import ExitStack, contextmanager
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-sys.path.insert(0, os.path.join(ROOT, "tests", "faults"))
-import unittest  # noqa: E402
-
-import common  # noqa: E402
-import compare  # noqa: E402
-import history_test  # noqa: E402
-import reconfig  # noqa: E402
-from client import Gone  # noqa: E402
-from disk_full import fill, give_room  # noqa: E402
-from ensemble import CONFIG  # noqa: E402
-from frames import CLOSED, SILENT, Op, frame, path_watch, request  # noqa: E402
-from scenario import Skip, Wrong, arguments, run, scenario  # noqa: E402
-from servers import zoo_binary  # noqa: E402
+from tests.faults import common
+from tests.faults.disk_full import fill, give_room
+from tests.lib import compare, history_test, reconfig
+from tests.lib.client import Gone
+from tests.lib.ensemble import CONFIG
+from tests.lib.frames import CLOSED, SILENT, Op, frame, path_watch, request
+from tests.lib.scenario import Skip, Wrong, arguments, run, scenario
+from tests.lib.servers import zoo_binary
 
 SCENARIOS = []
 EPHEMERAL = 1
@@ -385,7 +377,7 @@ def with_full_disk(ensemble, load, identity):
 
 def grow(ensemble, megabytes):
     """Writes so much through whoever serves, and takes it away."""
-    from client import Client, Gone, Refused
+    from tests.lib.client import Client, Gone, Refused
     made = 0
     while made < megabytes * 16:
         leader = ensemble.wait_leader(but=[None])

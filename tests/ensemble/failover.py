@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
 """How long an ensemble of three is without a leader: the leader is killed (-9); how long until a write that was sent after that is
 acknowledged? Ours and Apache's in turn, on one machine.
 
-    tests/ensemble/failover                            ours and Apache's, 20 times each
-    tests/ensemble/failover --kinds apache --rounds 5
-    tests/ensemble/failover --java="-Xms1g -Xmx4g"     other flags for the Java machine than the small heap of the tests
-    tests/ensemble/failover --at-most 0.334            fails if ours takes more than a third of Apache's, median and maximum
+    tests/py ensemble.failover                            ours and Apache's, 20 times each
+    tests/py ensemble.failover --kinds apache --rounds 5
+    tests/py ensemble.failover --java="-Xms1g -Xmx4g"     other flags for the Java machine than the small heap of the tests
+    tests/py ensemble.failover --at-most 0.334            fails if ours takes more than a third of Apache's, median and maximum
 
 Both have the zoo.cfg of ZooKeeper's sample (tickTime 2000, initLimit 10, syncLimit 5). To each server one client with a session of
 its own writes, 5 ms after its last answer or refusal, and comes back with its session as soon as it is let in: the same
@@ -20,10 +19,8 @@ import sys
 import threading
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(os.path.dirname(HERE), "lib"))
-from client import NODE_EXISTS, OK, Client, Gone, Refused  # noqa: E402
-from ensemble import SAMPLE_CONFIG, Ensemble  # noqa: E402
+from tests.lib.client import NODE_EXISTS, OK, Client, Gone, Refused
+from tests.lib.ensemble import SAMPLE_CONFIG, Ensemble
 
 PAUSE_SECONDS = 0.005
 SESSION_MS = 40_000

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Servers close the connection that a session has left, and all connections of a session that has ended, on any two servers.
 
 If two clients both believe that they have a session, both believe that they hold its locks. For every ordered pair of servers, the same one
@@ -11,21 +10,18 @@ included, a session is opened on the first and taken over on the second. Then
 Apache's followers do not close a connection that the session has left, and its leader counts their pings: where one of them is
 concerned, only the end of the session has to arrive.
 
-    tests/ensemble/handles [zoo,zoo,zoo ...]        the kinds of the servers; the last of four observes
+    tests/py ensemble.handles [zoo,zoo,zoo ...]        the kinds of the servers; the last of four observes
 """
 
 import itertools
-import os
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-
-from client import Client, Gone  # noqa: E402
-from ensemble import Ensemble  # noqa: E402
-from frames import Op  # noqa: E402
-from servers import Server  # noqa: E402
+from tests.lib.client import Client, Gone
+from tests.lib.ensemble import Ensemble
+from tests.lib.frames import Op
+from tests.lib.servers import Server
 
 SESSION_MS = 2000
 LIVES_MS = 20_000

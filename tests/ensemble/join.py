@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
 """A follower whose disk was wiped joins again while clients write: how long that takes, and what it costs the leader and the clients.
 
-    tests/ensemble/join                                    500,000 znodes of 1 KB, 10,000 writes/s, initLimit=5; limits: 60 s and 128 MiB
-    tests/ensemble/join --znodes 250000 --init-limit 2
-    tests/ensemble/join --away 60                          the follower keeps its disk and is away for a minute
-    tests/ensemble/join --kinds apache,apache,apache       the same of Apache's servers
-    tests/ensemble/join --kinds zoo,zoo,apache             the last one is the one that joins
+    tests/py ensemble.join                                    500,000 znodes of 1 KB, 10,000 writes/s, initLimit=5; limits: 60 s and 128 MiB
+    tests/py ensemble.join --znodes 250000 --init-limit 2
+    tests/py ensemble.join --away 60                          the follower keeps its disk and is away for a minute
+    tests/py ensemble.join --kinds apache,apache,apache       the same of Apache's servers
+    tests/py ensemble.join --kinds zoo,zoo,apache             the last one is the one that joins
 
 Fails if the follower is not back within --seconds-max, needs more than one attempt, or the leader's memory grows by more than
 --growth-max. The leader's memory is what it holds by itself (RssAnon), compared with the most that it held under the same load before.
@@ -19,11 +18,8 @@ import subprocess
 import sys
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-from ensemble import Ensemble  # noqa: E402
-from servers import zoo_binary  # noqa: E402
+from tests.lib.ensemble import Ensemble
+from tests.lib.servers import zoo_binary
 
 POLL_SECONDS = 0.1
 JVM_FLAGS = ["-Xmx3g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info"]

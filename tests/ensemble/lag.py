@@ -1,21 +1,16 @@
-#!/usr/bin/env python3
 """A follower receives the leader's packets late, but within syncLimit, so it stays in the ensemble.
 
 It must not answer its clients from old data, must not keep the session of a dead client alive, and must still answer health checks.
 """
 
 import contextlib
-import os
 import queue
 import socket
-import sys
 import threading
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-
-from client import Client, Gone  # noqa: E402
-from ensemble import Ensemble  # noqa: E402
+from tests.lib.client import Client, Gone
+from tests.lib.ensemble import Ensemble
 
 CONFIG = {"tickTime": 500, "syncLimit": 20, "minSessionTimeout": 1000}
 LAG_SECONDS = 1.5

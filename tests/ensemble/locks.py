@@ -1,12 +1,11 @@
-#!/usr/bin/env python3
 """The holder of a lock loses its session, and another client acquires the lock. For how long do both believe that they hold it? With our
 servers they may not overlap for longer than with Apache's in the same run.
 
-    tests/ensemble/locks                               three rounds
-    tests/ensemble/locks --rounds 10 --only paused     more rounds of the ways whose names contain the word
-    tests/ensemble/locks --long                        all ways
-    tests/ensemble/locks --kinds apache,apache         Apache's servers against themselves: how much is noise?
-    tests/ensemble/locks --list
+    tests/py ensemble.locks                               three rounds
+    tests/py ensemble.locks --rounds 10 --only paused     more rounds of the ways whose names contain the word
+    tests/py ensemble.locks --long                        all ways
+    tests/py ensemble.locks --kinds apache,apache         Apache's servers against themselves: how much is noise?
+    tests/py ensemble.locks --list
 
 Both ensembles have three voters and an observer, and go through the same steps at the same time, so that noise of the machine reaches both.
 In each step several clients hold locks on the leader, a follower and the observer: by kazoo's Lock and Election, and over a raw connection
@@ -33,14 +32,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 from statistics import median
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(os.path.dirname(HERE), "lib"))
-from kazoo.client import KazooClient  # noqa: E402
-from kazoo.exceptions import KazooException, NoNodeError  # noqa: E402
+from kazoo.client import KazooClient
+from kazoo.exceptions import KazooException, NoNodeError
 
-from client import Client, Gone, Refused  # noqa: E402
-from ensemble import Ensemble, namespaces_permitted  # noqa: E402
-from holders import PROMPT, READ_SECONDS, RECIPES, Holder, Host, take  # noqa: E402
+from tests.lib.client import Client, Gone, Refused
+from tests.lib.ensemble import Ensemble, namespaces_permitted
+from tests.lib.holders import PROMPT, READ_SECONDS, RECIPES, Holder, Host, take
 
 # Long enough that a server which notices something only at its next tick stands out from the noise.
 TICK_MS = 1000

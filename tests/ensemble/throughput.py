@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 """Durable pipelined writes over an ensemble of three, a first look: ours and Apache's in turn, on one machine, as a ratio.
 
-    tests/ensemble/throughput                          three rounds
-    tests/ensemble/throughput --kinds apache --rounds 1 --seconds 4
-    tests/ensemble/throughput --at-least 2.5           fails below this ratio
+    tests/py ensemble.throughput                          three rounds
+    tests/py ensemble.throughput --kinds apache --rounds 1 --seconds 4
+    tests/py ensemble.throughput --at-least 2.5           fails below this ratio
 
 The load is `zoo-server bench set` (one thread; 32 connections spread over the members, 32 setData of 100 bytes outstanding on
 each). Only the ensemble that is measured runs. Default durability: every write is on the disks of two before it is acknowledged.
@@ -16,10 +15,8 @@ import statistics
 import subprocess
 import sys
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-from ensemble import Ensemble  # noqa: E402
+from tests import ROOT
+from tests.lib.ensemble import Ensemble
 
 CONFIG = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "preAllocSize": None, "snapCount": None}
 # As an operator starts it: the virtual machine chooses its compiler and collector; nothing is logged for each connection.

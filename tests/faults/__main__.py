@@ -1,23 +1,21 @@
-#!/usr/bin/env python3
 """What happens when the world misbehaves: full and failing disks, clients that send anything or vanish or do not read,
 ordinary users, containers, signals, thousands of idle sessions. Whole processes, real sockets, real file systems.
 
-    tests/faults/run                    all cases
-    tests/faults/run disk_full idle     those whose names contain one of the words
-    tests/faults/run --list
+    tests/py faults                    all cases
+    tests/py faults disk_full idle     those whose names contain one of the words
+    tests/py faults --list
 
 Mounting (a small ext4 on a loop device, tmpfs, ramfs) needs root; a case that cannot mount says SKIPPED and why.
 Lines that begin with FIGURE are what a reader should see. Environment: as tests/lib/servers.py.
 """
 
-import os
 import sys
 import time
 import traceback
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import common  # noqa: E402
-import disk_full, failed_disk, memory, bad_input, slow_readers, surroundings, ending, idle  # noqa: E401,E402,F401
+from tests.faults import common
+# Importing these modules registers their cases, in this order.
+from tests.faults import disk_full, failed_disk, memory, bad_input, slow_readers, surroundings, ending, idle  # noqa: F401
 
 
 def main():
@@ -53,4 +51,5 @@ def main():
     return 1 if failed else 0
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())

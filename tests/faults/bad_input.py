@@ -5,10 +5,28 @@ import os
 import random
 import struct
 
-from common import (CLOSED, OPEN, SESSION_MS, SILENT, Bystander, Client, Gone, Op, Socket, case, connect_request, create_body,
-                    frame, new_server, path_version, path_watch, request, set_data_body, wait_for)
-from frames import (ERRORS, acl, auth_body, create_ttl_body, i32, i64, multi_body, set_acl_body, set_watches_body,
-                    string, vector)
+from tests.faults.common import (
+    CLOSED,
+    OPEN,
+    SESSION_MS,
+    SILENT,
+    Bystander,
+    Client,
+    Gone,
+    Op,
+    Socket,
+    case,
+    connect_request,
+    create_body,
+    frame,
+    new_server,
+    path_version,
+    path_watch,
+    request,
+    set_data_body,
+    wait_for,
+)
+from tests.lib.frames import ERRORS, acl, auth_body, create_ttl_body, i32, i64, multi_body, set_acl_body, set_watches_body, string, vector
 
 MAX = 100_000            # jute.maxbuffer of these servers
 SEED = int(os.environ.get("ZOO_FAULTS_SEED", "1"))

@@ -11,14 +11,25 @@ import tempfile
 import threading
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-import servers  # noqa: E402
-from frames import (CLOSED, OPEN, SILENT, Op, Reader, Socket, connect_request, create_body, frame, path_version,  # noqa: E402
-                    path_watch, request, set_data_body)
-from servers import Server  # noqa: E402
+from tests.lib import servers
+from tests.lib.frames import (
+    CLOSED,
+    OPEN,
+    SILENT,
+    Op,
+    Reader,
+    Socket,
+    connect_request,
+    create_body,
+    frame,
+    path_version,
+    path_watch,
+    request,
+    set_data_body,
+)
+from tests.lib.servers import Server
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 SYSTEM_ERROR, NO_NODE, NODE_EXISTS = -1, -101, -110
 WAIT_SECONDS_MAX = 40.0     # the machine may be busy; what never comes fails the case all the same
 SESSION_MS = 40_000

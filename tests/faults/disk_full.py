@@ -3,7 +3,7 @@
 import contextlib
 import os
 
-from common import (NODE_EXISTS, SESSION_MS, SYSTEM_ERROR, Client, Gone, case, mounted, new_server, wait_for)
+from tests.faults.common import NODE_EXISTS, SESSION_MS, SYSTEM_ERROR, Client, Gone, case, mounted, new_server, wait_for
 
 VALUE_LEN = 64 << 10
 # The smallest segment that the server takes: it fills soon.

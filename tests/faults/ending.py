@@ -7,7 +7,7 @@ import statistics
 import threading
 import time
 
-from common import OPEN, Client, Gone, Op, case, create_body, frame, new_server, path_watch, request, wait_for
+from tests.faults.common import OPEN, Client, Gone, Op, case, create_body, frame, new_server, path_watch, request, wait_for
 
 SEED = int(os.environ.get("ZOO_FAULTS_SEED", "1"))
 ROUNDS = 6

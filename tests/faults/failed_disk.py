@@ -3,9 +3,9 @@
 import os
 import signal
 
-import common
-from common import OPEN, SYSTEM_ERROR, Client, Gone, Op, case, create_body, new_server, say_no_panic, wait_for
-from frames import SILENT
+from tests.faults import common
+from tests.faults.common import OPEN, SYSTEM_ERROR, Client, Gone, Op, case, create_body, new_server, say_no_panic, wait_for
+from tests.lib.frames import SILENT
 
 WINDOW = 32          # requests on their way at one time
 REQUESTS_MAX = 20_000

@@ -5,9 +5,22 @@ import resource
 import signal
 import time
 
-from common import (CLOSED, SESSION_MS, SILENT, WAIT_SECONDS_MAX, Client, Op, Skip, Socket, case, connect_request, frame,
-                    new_server, request)
-from frames import Reader
+from tests.faults.common import (
+    CLOSED,
+    SESSION_MS,
+    SILENT,
+    WAIT_SECONDS_MAX,
+    Client,
+    Op,
+    Skip,
+    Socket,
+    case,
+    connect_request,
+    frame,
+    new_server,
+    request,
+)
+from tests.lib.frames import Reader
 
 SESSIONS = 5000
 WINDOW_SECONDS = 10.0

@@ -3,8 +3,7 @@
 import contextlib
 import os
 
-from common import (OPEN, SESSION_MS, SYSTEM_ERROR, Client, Op, Skip, case, create_body, new_server, path_watch,
-                    wait_for)
+from tests.faults.common import OPEN, SESSION_MS, SYSTEM_ERROR, Client, Op, Skip, case, create_body, new_server, path_watch, wait_for
 
 GIB = 1 << 30
 CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10}

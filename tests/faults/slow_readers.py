@@ -7,11 +7,11 @@ import ssl
 import threading
 import time
 
-from common import (ROOT, Bystander, Client, Op, case, frame, new_server, path_watch, request, set_data_body,
-                    wait_for)
-from ensemble import Ensemble
-from frames import i32, string
-from servers import free_port
+from tests import ROOT
+from tests.faults.common import Bystander, Client, Op, case, frame, new_server, path_watch, request, set_data_body, wait_for
+from tests.lib.ensemble import Ensemble
+from tests.lib.frames import i32, string
+from tests.lib.servers import free_port
 
 BIG = 1_000_000             # near the default jute.maxbuffer
 CONFIG = {"tickTime": 500, "maxSessionTimeout": 40_000}

@@ -4,8 +4,8 @@ import os
 import shutil
 import socket
 
-from common import Client, case, mounted, new_server, say_no_panic, temporary_folder, wait_for
-from servers import zoo_binary
+from tests.faults.common import Client, case, mounted, new_server, say_no_panic, temporary_folder, wait_for
+from tests.lib.servers import zoo_binary
 
 NOBODY = 65534
 KIB, MIB = 1 << 10, 1 << 20

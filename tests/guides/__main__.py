@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """Runs the shell and Python examples of the README and the operating guide, so that they stay correct.
 
-    tests/guides/run                both pages
-    tests/guides/run README.md      one page
+    tests/py guides                both pages
+    tests/py guides README.md      one page
 
 The `sh` and `python` blocks of a page run in order, in one shell and an empty directory. Every command must succeed. A
 command with the comment `# prints: TEXT` must also print that text. The server under test (ZOO_SERVER, see
@@ -25,8 +24,7 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
-from servers import ROOT, zoo_binary  # noqa: E402
+from tests.lib.servers import ROOT, zoo_binary
 
 PAGES = ("README.md", "src/guide/operating.md")
 # These commands compile the project or would run this test again.
@@ -46,7 +44,7 @@ def translate(line):
         return "zoo-server &\nzoo-server shell -waitforconnection ls /"
     command = command.replace("cargo run --release --", "zoo-server")
     if command.startswith("cargo "):
-        raise SystemExit(f"cannot test `{command}`: add it to SKIPPED in tests/guides/run")
+        raise SystemExit(f"cannot test `{command}`: add it to SKIPPED in tests/py guides")
     if comment.startswith("prints: "):
         expected = shlex.quote(comment.removeprefix("prints: "))
         return f'output=$({command})\ngrep -qwF -- {expected} <<<"$output"'

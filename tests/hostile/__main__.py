@@ -1,10 +1,9 @@
-#!/usr/bin/env python3
 """Attacks by clients and by strangers at the ports of the ensemble: none of them harms anybody else.
 
-    tests/hostile/run                   all attacks
-    tests/hostile/run quota watches     those whose names contain one of the words
-    tests/hostile/run --once ...        does not repeat attacks that fail
-    tests/hostile/run --list
+    tests/py hostile                   all attacks
+    tests/py hostile quota watches     those whose names contain one of the words
+    tests/py hostile --once ...        does not repeat attacks that fail
+    tests/py hostile --list
 
 An attack that fails is repeated on a new server, up to three times in all; it has failed if it fails each time. Environment: as
 tests/lib/servers.py.
@@ -15,9 +14,9 @@ import sys
 import time
 import traceback
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import arena as arenas  # noqa: E402
-import costly_requests, sessions, connections, strangers  # noqa: E401,E402,F401
+from tests.hostile import arena as arenas
+# Importing these modules registers their attacks, in this order.
+from tests.hostile import costly_requests, sessions, connections, strangers  # noqa: F401
 
 ATTEMPTS = 3
 
@@ -99,4 +98,5 @@ def main():
     return 1 if failed else 0
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())

@@ -21,15 +21,14 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.hostile.victim import LOST, SAMPLE, WAITING
+from tests.lib.client import NODE_EXISTS, OK, Client, Gone
+from tests.lib.ensemble import Ensemble
+from tests.lib.frames import OPEN, Op, create_body, multi_body
+from tests.lib.servers import Server, die_with_parent, four_letters, free_port
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 STORES = os.path.join(HERE, "..", "stores")
-sys.path.insert(0, os.path.join(HERE, "..", "lib"))
-from client import NODE_EXISTS, OK, Client, Gone  # noqa: E402
-from ensemble import Ensemble  # noqa: E402
-from frames import OPEN, Op, create_body, multi_body  # noqa: E402
-from servers import Server, die_with_parent, four_letters, free_port  # noqa: E402
-from victim import LOST, SAMPLE, WAITING  # noqa: E402
-
 DELAY_MAX = 0.050           # "at most 50 ms more than without them"
 QUIET_SECONDS = (0.2, 0.5)
 WAIT_SECONDS_MAX = 20.0
@@ -77,7 +76,7 @@ class Victim:
     def __init__(self, server, servers):
         """On `server`, one of `servers`."""
         pids = [str(one.pid) for one in servers]
-        command = [sys.executable, os.path.join(HERE, "victim.py"), server.host, str(server.port), "/victim", *pids]
+        command = [sys.executable, "-m", "tests.hostile.victim", server.host, str(server.port), "/victim", *pids]
         self.name = server.name
         self.process = _spawner.submit(subprocess.Popen, command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                                        preexec_fn=die_with_parent).result()

@@ -6,10 +6,9 @@ import socket
 import ssl
 import time
 
-from arena import Standalone, attack, check
-from client import Gone
-from frames import (CLOSED, SILENT, Op, Socket, connect_request, frame, i32, i64, path_watch, request,
-                    string)
+from tests.hostile.arena import Standalone, attack, check
+from tests.lib.client import Gone
+from tests.lib.frames import CLOSED, SILENT, Op, Socket, connect_request, frame, i32, i64, path_watch, request, string
 
 MAX = 0xf_ffff
 SILENT_SECONDS = 0.5        # so long an attacker that does nothing more is there

@@ -5,10 +5,28 @@ import itertools
 import string as letters
 import time
 
-from arena import OK, Members, Standalone, attack, check, connect, fill, memory
-from client import Gone
-from frames import (ALL, OPEN, Op, acl, auth_body, create_body, frame, i32, i64, multi_body, path_version, path_watch, request,
-                    set_acl_body, set_data_body, set_watches_body, string, vector)
+from tests.hostile.arena import OK, Members, Standalone, attack, check, connect, fill, memory
+from tests.lib.client import Gone
+from tests.lib.frames import (
+    ALL,
+    OPEN,
+    Op,
+    acl,
+    auth_body,
+    create_body,
+    frame,
+    i32,
+    i64,
+    multi_body,
+    path_version,
+    path_watch,
+    request,
+    set_acl_body,
+    set_data_body,
+    set_watches_body,
+    string,
+    vector,
+)
 
 MAX = 0xf_ffff              # jute.maxbuffer
 BIG = MAX - 2_000           # what fits into a request beside its other fields

@@ -2,9 +2,9 @@
 
 import functools
 
-from arena import OK, Harm, Members, Standalone, attack, check, connect, fill, wait_for
-from client import Refused
-from frames import (CLOSED, SILENT, Op, Socket, connect_request, frame, i32, request, session_password, string)
+from tests.hostile.arena import OK, Harm, Members, Standalone, attack, check, connect, fill, wait_for
+from tests.lib.client import Refused
+from tests.lib.frames import CLOSED, SILENT, Op, Socket, connect_request, frame, i32, request, session_password, string
 
 
 @attack(Standalone)

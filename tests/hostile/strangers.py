@@ -12,9 +12,23 @@ import struct
 import threading
 import time
 
-from arena import OK, Members, attack, check, connect
-from frames import (ALL, SILENT, Op, Reader, Short, Socket, auth_body, buffer, i32, i64, path_version, set_data_body, string,
-                    vector)
+from tests.hostile.arena import OK, Members, attack, check, connect
+from tests.lib.frames import (
+    ALL,
+    SILENT,
+    Op,
+    Reader,
+    Short,
+    Socket,
+    auth_body,
+    buffer,
+    i32,
+    i64,
+    path_version,
+    set_data_body,
+    string,
+    vector,
+)
 
 REQUEST, PROPOSAL, ACK, PING, NEWLEADER, FOLLOWERINFO, UPTODATE, SNAP, OBSERVERINFO, ACKEPOCH = 1, 2, 3, 5, 10, 11, 12, 15, 16, 18
 PROTOCOL = 0x10000

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A quiet client that measures what it waits for: victim.py HOST PORT PATH PID...
 
 It repeats a ping, a read and a write of PATH, each on a connection of its own, one request at a time. For each byte on standard
@@ -16,9 +15,8 @@ import struct
 import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from client import NODE_EXISTS, OK, Client  # noqa: E402
-from frames import Op, frame, path_watch, request, set_data_body  # noqa: E402
+from tests.lib.client import NODE_EXISTS, OK, Client
+from tests.lib.frames import Op, frame, path_watch, request, set_data_body
 
 PAUSE_SECONDS = 0.004
 SESSION_MS = 40_000

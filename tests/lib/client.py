@@ -12,8 +12,21 @@ Whatever the network does to it is Gone: after that it is not known whether the 
 import struct
 from collections import deque
 
-from frames import (CLOSED, OPEN, SILENT, Op, Socket, connect_request, create_body, frame, path_version, path_watch, request,
-                    set_data_body, string)
+from tests.lib.frames import (
+    CLOSED,
+    OPEN,
+    SILENT,
+    Op,
+    Socket,
+    connect_request,
+    create_body,
+    frame,
+    path_version,
+    path_watch,
+    request,
+    set_data_body,
+    string,
+)
 
 OK, CONNECTION_LOSS, NO_NODE, BAD_VERSION, NODE_EXISTS = 0, -4, -101, -103, -110
 SESSION_EXPIRED, SESSION_MOVED = -112, -118

@@ -10,9 +10,9 @@ import time
 import zlib
 from contextlib import ExitStack
 
-from client import NO_NODE, OK, STAT, Client, Gone, Refused, read_data, read_strings
-from frames import Op, path_version, path_watch, string
-from servers import four_letters
+from tests.lib.client import NO_NODE, OK, STAT, Client, Gone, Refused, read_data, read_strings
+from tests.lib.frames import Op, path_version, path_watch, string
+from tests.lib.servers import four_letters
 
 REST_SECONDS_MAX = 40.0
 HASH_EVERY = 128            # the zxids at which a server keeps its digest

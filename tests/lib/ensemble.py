@@ -30,8 +30,8 @@ import subprocess
 import tempfile
 import time
 
-import servers
-from servers import Server, four_letters, free_port, zoo_binary
+from tests.lib import servers
+from tests.lib.servers import Server, four_letters, free_port, zoo_binary
 
 SERVE_SECONDS_MAX = 60.0
 POLL_SECONDS = 0.02

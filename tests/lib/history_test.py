@@ -1,19 +1,29 @@
-#!/usr/bin/env python3
 """The judges of history.py bite: hand-made histories, each with one thing wrong, next to one with nothing wrong.
 
     python tests/lib/history_test.py
 """
 
 import itertools
-import os
 import random
-import sys
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import history  # noqa: E402
-from history import (DONE, REFUSED, UNKNOWN, Add, Ephemeral, Operation, Pair, add_complaints, ephemeral_complaints,  # noqa: E402
-                     linearise, order_complaints, pair_complaints, register_complaints, register_step)
+from tests.lib import history
+from tests.lib.history import (
+    DONE,
+    REFUSED,
+    UNKNOWN,
+    Add,
+    Ephemeral,
+    Operation,
+    Pair,
+    add_complaints,
+    ephemeral_complaints,
+    linearise,
+    order_complaints,
+    pair_complaints,
+    register_complaints,
+    register_step,
+)
 
 START = (0, b"")
 

@@ -96,7 +96,7 @@ class Host:
         self.lock = threading.Lock()        # of the following, and of the input
         self.holders = {}
         self.lateness = []                  # one for each second
-        self.process = subprocess.Popen(wrap([sys.executable, os.path.abspath(__file__)]), stdin=subprocess.PIPE,
+        self.process = subprocess.Popen(wrap([sys.executable, "-m", __name__]), stdin=subprocess.PIPE,
                                         stdout=subprocess.PIPE, text=True, bufsize=1)
         threading.Thread(target=self._listen, daemon=True).start()
 
@@ -221,7 +221,7 @@ class RawHolder:
     """A lock as kazoo and Curator make it, over a connection that is never given up."""
 
     def __init__(self, say, _, address, path, timeout_ms, session=None):
-        from client import Client
+        from tests.lib.client import Client
         host, port = address.split(":")
         self.say, self.path, self.is_dropped = say, path, False
         ticket = {"session": session["session"], "password": bytes.fromhex(session["password"])} if session else {}
@@ -229,7 +229,7 @@ class RawHolder:
         self.doubt_seconds = self.client.timeout_ms / 1000 * 2 / 3
 
     def run(self):
-        from client import Gone
+        from tests.lib.client import Gone
         client = self.client
         self.say(session=client.session, password=client.password.hex())
         if self.path:
@@ -252,8 +252,8 @@ class RawHolder:
 
     def is_answered(self):
         """Whether a ping and a read succeed; says when it begins to doubt, and when no longer."""
-        from client import OK, Gone
-        from frames import SILENT, Op, path_watch
+        from tests.lib.client import OK, Gone
+        from tests.lib.frames import SILENT, Op, path_watch
         self.client.ping()
         self.client.push(Op.EXISTS, path_watch("/", False))
         self.client.answer_seconds = self.doubt_seconds

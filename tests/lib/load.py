@@ -25,11 +25,10 @@ import time
 from collections import Counter
 from dataclasses import dataclass, field
 
-import compare
-import history
-from client import (BAD_VERSION, NODE_EXISTS, OK, SESSION_EXPIRED, Client, Gone, Refused, read_data, read_stat)
-from frames import OPEN, Op, create_body, multi_body, path_version, path_watch, set_data_body, string
-from history import DONE, REFUSED, UNKNOWN, Add, Ephemeral, Operation, Pair
+from tests.lib import compare, history
+from tests.lib.client import BAD_VERSION, NODE_EXISTS, OK, SESSION_EXPIRED, Client, Gone, Refused, read_data, read_stat
+from tests.lib.frames import OPEN, Op, create_body, multi_body, path_version, path_watch, set_data_body, string
+from tests.lib.history import DONE, REFUSED, UNKNOWN, Add, Ephemeral, Operation, Pair
 
 TOP = "/load"
 ADDS, NUMBERED, EPHEMERALS, PAIRS, OWN = (f"{TOP}/{name}" for name in ("adds", "numbered", "ephemerals", "pairs", "own"))

@@ -10,9 +10,9 @@ import os
 import re
 import socket
 
-from client import OK, Client, Gone, Refused
-from frames import Op, Reader, path_watch, string
-from servers import free_port
+from tests.lib.client import OK, Client, Gone, Refused
+from tests.lib.frames import Op, Reader, path_watch, string
+from tests.lib.servers import free_port
 
 RECONFIG = 16
 NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS = -13, -14

@@ -28,9 +28,9 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
 from typing import Callable
 
-from ensemble import Ensemble, namespaces_permitted
-from load import Load
-from servers import die_with_parent
+from tests.lib.ensemble import Ensemble, namespaces_permitted
+from tests.lib.load import Load
+from tests.lib.servers import die_with_parent
 
 
 class Wrong(Exception):
@@ -135,7 +135,7 @@ def outcomes(title, chosen, kinds, options):
         return
 
     def run_apart(each, round_number):
-        words = [sys.executable, sys.argv[0], "--one", f"{each.name}/{round_number}", "--seed", str(options.seed), "--kinds", options.kinds]
+        words = [sys.executable, "-m", sys.modules["__main__"].__spec__.name, "--one", f"{each.name}/{round_number}", "--seed", str(options.seed), "--kinds", options.kinds]
         words += ["--stand-in", options.stand_in] if options.stand_in else []
         words += ["--keep"] if options.keep else []
         return each.name, subprocess.run(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,

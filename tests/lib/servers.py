@@ -30,7 +30,8 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", ".."))
+from tests import ROOT
+
 APACHE_CLASS_PATH = "/usr/share/java/zookeeper.jar"
 APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 # A small heap and no second compiler: several servers share a small machine, and starts count.

@@ -1,14 +1,13 @@
-#!/usr/bin/env python3
 """Ensembles of Debian's Apache ZooKeeper servers and ours, mixed, under the load of concurrent clients.
 
-    tests/mixed/run                                   the matrix
-    tests/mixed/run --only sync --only replacement
-    tests/mixed/run --stand-in apache                 Apache plays our part too, to see whether the tests themselves are right
-    tests/mixed/run --long --rounds 20 --parallel 2
-    tests/mixed/run --list
+    tests/py mixed                                   the matrix
+    tests/py mixed --only sync --only replacement
+    tests/py mixed --stand-in apache                 Apache plays our part too, to see whether the tests themselves are right
+    tests/py mixed --long --rounds 20 --parallel 2
+    tests/py mixed --list
 
 In the names: A is Apache's, Z is ours, in the order of the server ids; a small letter is an observer. After each scenario the same
-must hold as in tests/ensemble/run; above all, every znode with its data, ACLs and all of its stat is the same on all members at
+must hold as in tests/py ensemble; above all, every znode with its data, ACLs and all of its stat is the same on all members at
 one zxid, and so is the digest that each server keeps. Each scenario prints its outcome in a line that begins with TABLE.
 """
 
@@ -17,15 +16,26 @@ import signal
 import sys
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-import reconfig  # noqa: E402
-from client import BAD_VERSION, NO_NODE, OK, Client, Gone, Refused  # noqa: E402
-from compare import ttl_owner  # noqa: E402
-from frames import (ALL, OPEN, READ, Op, Reader, create_body, create_ttl_body, multi_body, path_version, path_watch,  # noqa: E402
-                    session_password, set_acl_body, set_data_body, string)
-from scenario import Wrong, arguments, run, scenario  # noqa: E402
+from tests.lib import reconfig
+from tests.lib.client import BAD_VERSION, NO_NODE, OK, Client, Gone, Refused
+from tests.lib.compare import ttl_owner
+from tests.lib.frames import (
+    ALL,
+    OPEN,
+    READ,
+    Op,
+    Reader,
+    create_body,
+    create_ttl_body,
+    multi_body,
+    path_version,
+    path_watch,
+    session_password,
+    set_acl_body,
+    set_data_body,
+    string,
+)
+from tests.lib.scenario import Wrong, arguments, run, scenario
 
 SCENARIOS = []
 KINDS = {"A": "apache", "Z": "zoo"}

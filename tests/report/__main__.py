@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """`zoo-server bench` against both servers, and its report as a browser shows it.
 
-    tests/report/run                     every workload against Apache's server; two runs against ours, the page in Chromium
-    tests/report/run --screenshot FILE   also a picture of the page, for a person to look at
+    tests/py report                     every workload against Apache's server; two runs against ours, the page in Chromium
+    tests/py report --screenshot FILE   also a picture of the page, for a person to look at
 
 The page must show a plot for each run with points in it, must not fail at anything, and must not ask anybody for anything: no
 address stands in it, and the browser's own record of its network has no request of the page.
@@ -14,13 +13,10 @@ import json
 import os
 import re
 import subprocess
-import sys
 import tempfile
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-from servers import Server  # noqa: E402
+from tests import ROOT
+from tests.lib.servers import Server
 
 BINARY = os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
 WORKLOADS = ["get", "set", "create", "delete", "exists", "children", "mix", "multi", "ephemeral", "session", "watch", "connect"]

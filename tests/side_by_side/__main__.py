@@ -1,14 +1,14 @@
 """The side-by-side test: the same scenarios against two servers, every answer compared.
 
-    tests/side_by_side/run                            Apache ZooKeeper (Debian's) against ours
-    tests/side_by_side/run --right apache             Apache against Apache: shows that the normalisation holds
-    tests/side_by_side/run --only 'create.*'          some scenarios (`*` stands for anything; may be repeated)
-    tests/side_by_side/run --only sessions --all      also print accepted differences
-    tests/side_by_side/run --left zoo --dump --only multi.failures      what one server answers, step by step
-    tests/side_by_side/run --left apache --record FILE                  keep the traces of the left side
-    tests/side_by_side/run --right apache@CLASSPATH --record-later FILE    keep a later release's answers
-    tests/side_by_side/run --left FILE                compare ours with kept traces (no Java needed)
-    tests/side_by_side/run --list                     the scenarios and their configurations
+    tests/py side_by_side                            Apache ZooKeeper (Debian's) against ours
+    tests/py side_by_side --right apache             Apache against Apache: shows that the normalisation holds
+    tests/py side_by_side --only 'create.*'          some scenarios (`*` stands for anything; may be repeated)
+    tests/py side_by_side --only sessions --all      also print accepted differences
+    tests/py side_by_side --left zoo --dump --only multi.failures      what one server answers, step by step
+    tests/py side_by_side --left apache --record FILE                  keep the traces of the left side
+    tests/py side_by_side --right apache@CLASSPATH --record-later FILE    keep a later release's answers
+    tests/py side_by_side --left FILE                compare ours with kept traces (no Java needed)
+    tests/py side_by_side --list                     the scenarios and their configurations
 
 --left and --right (also --ours) take apache, apache@CLASSPATH (another release), zoo, or a file made by
 --record. "zoo" is
@@ -31,16 +31,13 @@ import threading
 import time
 import traceback
 
+from tests.lib.servers import Server
+from tests.side_by_side import scenarios
+from tests.side_by_side.compare import Accepted, Later, differences, summary
+from tests.side_by_side.configs import CONFIGS
+from tests.side_by_side.world import SCENARIOS, World
+
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, HERE)
-
-import scenarios  # noqa: E402
-from compare import Accepted, Later, differences, summary  # noqa: E402
-from configs import CONFIGS  # noqa: E402
-from world import SCENARIOS, World  # noqa: E402
-
-from servers import Server  # noqa: E402  (world has put tests/lib on the path)
-
 STEPS_SHOWN_MAX = 30
 FIELDS_SHOWN_MAX = 5
 STEP_CHARS_MAX = 160
@@ -117,7 +114,7 @@ def both(one, other):
 
 def load_scenarios(patterns):
     for module in sorted(m.name for m in pkgutil.iter_modules(scenarios.__path__)):
-        importlib.import_module(f"scenarios.{module}")
+        importlib.import_module(f"{scenarios.__name__}.{module}")
     unknown = {config for config, _, _ in SCENARIOS} - set(CONFIGS)
     assert not unknown, f"unknown configurations {unknown}"
     matchers = [re.compile(".*".join(map(re.escape, p.split("*")))) for p in patterns]

@@ -15,16 +15,12 @@ client's write is a matter of timing then. Events that arrive before that answer
 beginning of the step, so the steps of two traces always line up.
 """
 
-import os
-import sys
 import time
 from contextlib import contextmanager
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-
-import frames as f  # noqa: E402
-from frames import CLOSED, SILENT, Op  # noqa: E402
-from servers import four_letters  # noqa: E402
+from tests.lib import frames as f
+from tests.lib.frames import CLOSED, SILENT, Op
+from tests.lib.servers import four_letters
 
 ANSWER_SECONDS = 6.0         # how long an answer may take before it counts as "silent"
 ANSWER_SECONDS_BROKEN = 0.5  # the same on a connection that has let us wait before

@@ -1,17 +1,16 @@
-#!/usr/bin/env python3
 """Checks that our server recovers the same state from Apache's data folders as Apache itself.
 
-    tests/import/run                                   a quick set: less than a minute
-    tests/import/run --all                             every case with every release
-    tests/import/run --releases 3.6,3.9 --cases torn   these releases, the cases whose names contain this word
-    tests/import/run --kills 50                        50 more kills at random moments, on folders that grow old
-    tests/import/run --other 3.9                       another release of Apache instead of ours: a test of these tests
-    tests/import/run --long                            also a folder with 1,000,000 znodes
+    tests/py takeover                                   a quick set: less than a minute
+    tests/py takeover --all                             every case with every release
+    tests/py takeover --releases 3.6,3.9 --cases torn   these releases, the cases whose names contain this word
+    tests/py takeover --kills 50                        50 more kills at random moments, on folders that grow old
+    tests/py takeover --other 3.9                       another release of Apache instead of ours: a test of these tests
+    tests/py takeover --long                            also a folder with 1,000,000 znodes
 
 For each case and release: Apache makes the folder and is killed. The same release starts on one copy, `zoo-server run zoo.cfg` on
 another. All znodes with data, stat and ACL, the digest, the sessions and the last zxid must be the same, or both must refuse.
 No byte, name, mode or time below the `version-2` that ours was given may change. Ends with 1 if anything differs.
-`ZOO_SERVER` names the binary; tests/import/releases fetches releases of Apache.
+`ZOO_SERVER` names the binary; tests/py takeover.releases fetches releases of Apache.
 """
 
 import argparse
@@ -27,9 +26,9 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 
-from apache import chosen_releases, version_of
-from folders import CASES, busy_again, make_base, without_logs_of_the_server
-from oracle import OWN_FAULT, Refusal, copy_folder, differences, outcome, shown
+from tests.takeover.apache import chosen_releases, version_of
+from tests.takeover.folders import CASES, busy_again, make_base, without_logs_of_the_server
+from tests.takeover.oracle import OWN_FAULT, Refusal, copy_folder, differences, outcome, shown
 
 AT_A_TIME = 2
 # In the quick set with every release; the other quick cases run with the newest one only.

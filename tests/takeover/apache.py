@@ -4,7 +4,7 @@
     releases()                          # {"3.8.0": Release, ...}, oldest first
     host = Host("3.8.0", folder)        # or Host("zoo", folder): data in folder/data; the caller starts and ends it
 
-A release is a folder of jars, <test-env>/apache/<release>/ (see tests/import/releases). Debian's own is always there.
+A release is a folder of jars, <test-env>/apache/<release>/ (see tests/py takeover.releases). Debian's own is always there.
 Debian's jars supply slf4j, snappy, netty and metrics to all of them.
 """
 
@@ -13,10 +13,8 @@ import re
 import sys
 from dataclasses import dataclass
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.dirname(os.path.dirname(HERE))
-sys.path.insert(0, os.path.join(ROOT, "tests", "lib"))
-from servers import APACHE_CLASS_PATH, APACHE_MAIN, Server  # noqa: E402
+from tests import ROOT
+from tests.lib.servers import APACHE_CLASS_PATH, APACHE_MAIN, Server
 
 JARS = "/usr/share/java"
 SHARED_JARS = ["slf4j-api", "slf4j-simple", "snappy-java", "metrics-core", "commons-cli", "commons-io", "netty-buffer",
@@ -81,7 +79,7 @@ def chosen_releases(words):
         return list(there)
     found = [next((name for name in reversed(there) if f"{name}.".startswith(f"{word}.")), None) for word in words.split(",")]
     if None in found:
-        sys.exit(f"not all of {words} are on this machine, only {', '.join(there)}: see tests/import/releases")
+        sys.exit(f"not all of {words} are on this machine, only {', '.join(there)}: see tests/py takeover.releases")
     return found
 
 

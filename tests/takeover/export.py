@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """Round trip: each release of Apache serves the data that our server exports, and our server takes them over again.
 
-    tests/import/export                        every release that is there
-    tests/import/export --releases 3.5,3.9     only these
+    tests/py takeover.export                        every release that is there
+    tests/py takeover.export --releases 3.5,3.9     only these
 
 For each release: our server writes under load and is killed. `zoo-server export` makes Apache's folder of it, and the release must have the same
 znodes, sessions and zxid. It goes on under load and is killed, and our server must have the same as it, too. Ends with 1 if anything differs.
@@ -16,10 +15,10 @@ import sys
 import tempfile
 import time
 
-from apache import Host, chosen_releases
-from folders import every_kind, under_load
-from oracle import copy_folder, differences, outcome, shown
-from servers import zoo_binary  # noqa: E402  (apache.py has set the path)
+from tests.lib.servers import zoo_binary
+from tests.takeover.apache import Host, chosen_releases
+from tests.takeover.folders import every_kind, under_load
+from tests.takeover.oracle import copy_folder, differences, outcome, shown
 
 # Clients have to reconnect to Apache's server.
 CONFIGS = {"zoo": {"snapCount": 500, "zoo.sessionPasswords": "apache"}, "apache": {"snapCount": 500}}

@@ -16,10 +16,22 @@ import time
 from dataclasses import dataclass, field
 from typing import Callable
 
-from apache import START_SECONDS_MAX, Host, version_of
-from client import OK, Client, Gone, Refused, Disorder  # noqa: E402  (apache.py has set the path)
-from frames import (ALL, OPEN, READ, WRITE, Op, auth_body, create_body, create_ttl_body, multi_body, path_version,  # noqa: E402
-                    set_acl_body, set_data_body)
+from tests.lib.client import OK, Client, Disorder, Gone, Refused
+from tests.lib.frames import (
+    ALL,
+    OPEN,
+    READ,
+    WRITE,
+    Op,
+    auth_body,
+    create_body,
+    create_ttl_body,
+    multi_body,
+    path_version,
+    set_acl_body,
+    set_data_body,
+)
+from tests.takeover.apache import START_SECONDS_MAX, Host, version_of
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
 # Apart by far more than the time between two starts, so that a lost timeout is seen.

@@ -1,7 +1,6 @@
-#!/usr/bin/env python3
 """What a server makes of a data folder: starts it on a copy, reads everything that a client or an operator can see, compares.
 
-    tests/import/oracle.py FOLDER --first 3.8.0 --other zoo       # FOLDER has data/version-2, and log/version-2 if that is apart
+    tests/takeover/oracle.py FOLDER --first 3.8.0 --other zoo       # FOLDER has data/version-2, and log/version-2 if that is apart
 
 `outcome` gives a State, or a Refusal if the server does not start. The last zxid and the sessions are read before the reader's own
 session exists. The folder's sessions must live long enough for that: an expired one is a new transaction.
@@ -18,11 +17,11 @@ import tempfile
 import time
 from dataclasses import dataclass, field
 
-from apache import CONFIG, START_SECONDS_MAX, Host, releases
-from client import NO_NODE, Client, Gone, Refused  # noqa: E402  (apache.py has set the path)
-from compare import HASH_EVERY, LOCAL, Different, read_acls, read_tree  # noqa: E402
-from frames import Op, path_version, session_password  # noqa: E402
-from servers import four_letters  # noqa: E402
+from tests.lib.client import NO_NODE, Client, Gone, Refused
+from tests.lib.compare import HASH_EVERY, LOCAL, Different, read_acls, read_tree
+from tests.lib.frames import Op, path_version, session_password
+from tests.lib.servers import four_letters
+from tests.takeover.apache import CONFIG, START_SECONDS_MAX, Host, releases
 
 READER_SESSION_MS = 600_000
 # A restarted server gives every session its whole timeout again, rounded up to a tick.

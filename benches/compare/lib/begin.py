@@ -5,9 +5,8 @@ import signal
 import subprocess
 import sys
 
-import sides  # noqa: F401  (which leads to tests/lib)
-from bench_binary import bench_binary
-from sides import ROOT
+from benches.compare.lib.sides import ROOT
+from tests.lib.bench_binary import bench_binary
 
 
 def set_up(is_wanted):

@@ -9,8 +9,8 @@ import os
 import subprocess
 from contextlib import contextmanager
 
-import sides  # noqa: F401  (which leads to tests/lib)
-from servers import die_with_parent
+from benches.compare.lib import sides  # noqa: F401  (which leads to tests/lib)
+from tests.lib.servers import die_with_parent
 
 WAYS = {"write + fdatasync": ["--fdatasync=1"], "DSYNC": ["--sync=dsync"]}
 FILE_LEN = "64m"

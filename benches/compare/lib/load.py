@@ -1,6 +1,6 @@
 """Runs `zoo-server bench`, and reads its result.
 
-    from load import Load
+    from tests.lib.load import Load
     load = Load(binary, folder)                            # the folder gets a JSON file for each run
     result = load.run("get", ["127.0.0.1:2181"], name="reads apache 1", connections=32, outstanding=32)
     result["per_second"], result["latency_us"]["p99"], result["timeline"]
@@ -14,10 +14,10 @@ import os
 import re
 import subprocess
 
-import sides  # noqa: F401  (which leads to tests/lib)
-from servers import die_with_parent
+from benches.compare.lib import sides  # noqa: F401  (which leads to tests/lib)
+from tests import ROOT
+from tests.lib.servers import die_with_parent
 
-ROOT = "/bench"
 PATIENCE_SECONDS = 600
 
 

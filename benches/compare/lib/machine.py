@@ -5,7 +5,7 @@ import platform
 import re
 import subprocess
 
-ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", "..", ".."))
+from tests import ROOT
 
 
 def _said(*command):

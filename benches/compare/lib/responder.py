@@ -7,8 +7,8 @@ host takes away, threads that wait for one. The same load against a server that 
 import os
 import subprocess
 
-import sides  # noqa: F401  (which leads to tests/lib)
-from bench_binary import bench_binary
+from benches.compare.lib import sides  # noqa: F401  (which leads to tests/lib)
+from tests.lib.bench_binary import bench_binary
 
 
 class Responder:

@@ -6,7 +6,7 @@ A row is measured by a *stage* (see stages.py), which puts its figures into `Sam
 from dataclasses import dataclass
 from typing import Callable
 
-from figures import Samples, number, with_unit
+from benches.compare.lib.figures import Samples, number, with_unit
 
 SWEEP = (1, 2, 4, 8, 16, 32, 64, 128, 256)
 

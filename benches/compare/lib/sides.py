@@ -14,23 +14,20 @@ connections from one address are not counted. So every write is synced to the di
 import os
 import re
 import shutil
-import sys
 import tempfile
 import threading
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.abspath(os.path.join(HERE, "..", "..", ".."))
-# Behind our own: both have a `load`.
-sys.path.append(os.path.join(ROOT, "tests", "lib"))
+from tests import ROOT
+from tests.lib.client import OK, Client, Gone, Refused
+from tests.lib.ensemble import SAMPLE_CONFIG, Ensemble
+from tests.lib.servers import Server
+from tests.lib.servers import zoo_binary as server_binary  # noqa: F401
+
 os.environ.setdefault("ZOO_TEST_TMP", os.path.join(ROOT, "target", "compare", "data"))
 os.makedirs(os.environ["ZOO_TEST_TMP"], exist_ok=True)
 # A setting of the tests that would change one of the two only.
 os.environ.pop("ZOO_TEST_SHARDS", None)
-from client import OK, Client, Gone, Refused  # noqa: E402
-from ensemble import SAMPLE_CONFIG, Ensemble  # noqa: E402
-from servers import Server  # noqa: E402
-from servers import zoo_binary as server_binary  # noqa: E402, F401
 
 # As an operator of a server with a million znodes would set them. The collector and compilers are the virtual machine's
 # own choice.

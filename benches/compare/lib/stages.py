@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
 
-import device
-from responder import Responder
-from rows import SWEEP
-from servers import die_with_parent
-from sides import HEAP, NAMES, QUIET, ROOT, One, Three, resident_bytes
+from benches.compare.lib import device
+from benches.compare.lib.responder import Responder
+from benches.compare.lib.rows import SWEEP
+from benches.compare.lib.sides import HEAP, NAMES, QUIET, One, Three, resident_bytes
+from tests.lib.servers import die_with_parent
 
 KEYS = 1000
 MANY = 1_000_000
@@ -307,7 +307,7 @@ class Stages:
         if kind != "apache":
             return
         rounds = 5 if self.times.rate >= 20 else 2
-        command = [sys.executable, os.path.join(ROOT, "tests", "ensemble", "failover"), "--rounds", str(rounds)]
+        command = [sys.executable, "-m", "tests.ensemble.failover", "--rounds", str(rounds)]
         command.append(f"--java={' '.join([*HEAP, *QUIET])}")
         done = subprocess.run(
             command, capture_output=True, text=True, timeout=900, check=False, preexec_fn=die_with_parent

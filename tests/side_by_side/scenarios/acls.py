@@ -3,9 +3,9 @@
 import base64
 import hashlib
 
-import frames as f
-from frames import ADMIN, ALL, CREATE, DELETE, READ, WRITE, Op
-from world import part_check, part_children, part_create, part_delete, part_get, part_set, scenario
+from tests.lib import frames as f
+from tests.lib.frames import ADMIN, ALL, CREATE, DELETE, READ, WRITE, Op
+from tests.side_by_side.world import part_check, part_children, part_create, part_delete, part_get, part_set, scenario
 
 
 def digest(credentials):

@@ -1,8 +1,8 @@
 """create, create2, createContainer, createTTL: modes, names, parents, sequence numbers."""
 
-import frames as f
-from frames import Op
-from world import scenario
+from tests.lib import frames as f
+from tests.lib.frames import Op
+from tests.side_by_side.world import scenario
 
 
 @scenario()

@@ -1,8 +1,8 @@
 """TTL and container nodes, with extendedTypesEnabled (configuration "extended") and without."""
 
-import frames as f
-from frames import Op
-from world import part_create, part_create_ttl, scenario
+from tests.lib import frames as f
+from tests.lib.frames import Op
+from tests.side_by_side.world import part_create, part_create_ttl, scenario
 
 
 @scenario()

@@ -2,7 +2,7 @@
 
 import re
 
-from world import scenario
+from tests.side_by_side.world import scenario
 
 ALL = ("conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr", "stat",
        "stmk", "wchc", "wchp", "wchs")

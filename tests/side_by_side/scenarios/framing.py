@@ -1,8 +1,8 @@
 """Bytes that are no proper frames, frames that are no proper requests, and requests in unusual company."""
 
-import frames as f
-from frames import Op
-from world import scenario
+from tests.lib import frames as f
+from tests.lib.frames import Op
+from tests.side_by_side.world import scenario
 
 
 def exists(xid, path="/alive"):

@@ -8,7 +8,7 @@ from kazoo.protocol.states import WatchedEvent, ZnodeStat
 from kazoo.recipe.watchers import ChildrenWatch, DataWatch
 from kazoo.security import ACL, make_acl, make_digest_acl
 
-from world import scenario
+from tests.side_by_side.world import scenario
 
 KINDS = {"czxid": "zxid", "mzxid": "zxid", "pzxid": "zxid", "ctime": "time", "mtime": "time", "aversion": "plain",
          "version": "plain", "cversion": "plain", "ephemeralOwner": "session", "dataLength": "plain",

@@ -1,8 +1,8 @@
 """Operations a client may not send, unknown ones, and those that are disabled."""
 
-import frames as f
-from frames import Op
-from world import scenario
+from tests.lib import frames as f
+from tests.lib.frames import Op
+from tests.side_by_side.world import scenario
 
 
 @scenario()

@@ -1,9 +1,18 @@
 """multi and multiRead: success, failure at each place, what later parts see of earlier ones, bad parts."""
 
-import frames as f
-from frames import Op
-from world import (part_check, part_children, part_create, part_create_ttl, part_delete, part_get, part_of, part_set,
-                   scenario)
+from tests.lib import frames as f
+from tests.lib.frames import Op
+from tests.side_by_side.world import (
+    part_check,
+    part_children,
+    part_create,
+    part_create_ttl,
+    part_delete,
+    part_get,
+    part_of,
+    part_set,
+    scenario,
+)
 
 
 @scenario()

@@ -1,8 +1,8 @@
 """delete, exists, getData, setData, getChildren, getChildren2, sync, getEphemerals, getAllChildrenNumber."""
 
-import frames as f
-from frames import Op
-from world import scenario
+from tests.lib import frames as f
+from tests.lib.frames import Op
+from tests.side_by_side.world import scenario
 
 
 @scenario("fresh")

@@ -1,7 +1,7 @@
 """addWatch: persistent and persistent recursive watches."""
 
-import frames as f
-from world import part_create, part_delete, part_set, scenario
+from tests.lib import frames as f
+from tests.side_by_side.world import part_create, part_delete, part_set, scenario
 
 
 @scenario()

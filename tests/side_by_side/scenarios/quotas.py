@@ -1,7 +1,6 @@
 """Quotas: the nodes under /zookeeper/quota, their counts, and writes refused where enforceQuota is on."""
 
-import frames as f
-from world import part_check, part_create, part_delete, part_set, scenario
+from tests.side_by_side.world import part_check, part_create, part_delete, part_set, scenario
 
 
 def limits(count=-1, size=-1, hard_count=None, hard_size=None):

@@ -1,8 +1,8 @@
 """One-shot watches: which events, in which order, to whom; setWatches; removal."""
 
-import frames as f
-from frames import Op
-from world import scenario
+from tests.lib import frames as f
+from tests.lib.frames import Op
+from tests.side_by_side.world import scenario
 
 
 @scenario()

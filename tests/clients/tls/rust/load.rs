@@ -1,4 +1,4 @@
-//! The load of `put_load` in `tests/clients/security`, by a client written in Rust: `load HOST:PORT CA CERTIFICATE`
+//! The load of `put_load` in `tests/py clients.security`, by a client written in Rust: `load HOST:PORT CA CERTIFICATE`
 use std::env;
 use std::fs;
 use std::time::Duration;
