@@ -1,5 +1,6 @@
 //! Whole servers as their clients see them, byte by byte: what a well-behaved client library never does.
 
+mod limits;
 mod secure;
 mod takeover;
 

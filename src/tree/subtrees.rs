@@ -1,27 +1,24 @@
 //! Caches the totals of large subtrees, so that quota usage need not be recounted.
 //!
 //! A client can create and delete quotas on huge subtrees repeatedly, and every member needs the usage each time. So a
-//! total is counted once and then updated on every change. Counting scans all znodes, which takes a few milliseconds
-//! for 300,000. One scan yields the totals of all subtrees on the path to one znode, because a thousand quotas may be
-//! nested.
+//! total is counted once and then updated on every change. A count stops at cached subtrees and caches the large ones
+//! that it passes, because a thousand quotas may be nested.
 //!
-//! The cache has no visible effect and can be cleared at any time.
+//! Clients cannot evict a total: it stays until its znode is deleted. The cache is a trie with at most one entry per
+//! znode, so the tree bounds its memory. It has no visible effect and can be cleared at any time.
 
 use std::collections::BTreeMap;
 
 use super::map::hash_str;
-use super::quota::way_to;
 use super::view::View;
 use super::znode::Znode;
 
-/// Subtrees with fewer znodes are recounted each time, unless their paths are long.
-const ZNODES_MIN: usize = 256;
-/// A small subtree is cached if its paths total more bytes than this.
-const COUNTED_BYTES_MAX: usize = 16 << 10;
+/// A subtree is cached if counting it takes this many steps. A step is one znode, or [`STEP_BYTES`] of its path.
+const STEPS_MIN: usize = 32;
+const STEP_BYTES: usize = 256;
 
-/// The cache is cleared when its paths exceed this many bytes. Clients choose the paths, and every change below them
-/// compares against them.
-const PATHS_BYTES_MAX: usize = 1 << 20;
+/// The id of the trie's root.
+const ROOT: u64 = 0;
 
 /// Znodes, and bytes of their data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -44,9 +41,29 @@ impl Usage {
 /// Totals by path. Empty until a quota is created on a large subtree.
 #[derive(Default)]
 pub(super) struct Subtrees {
-    /// Keyed by path hash; lookups also compare the path. On a collision the newer entry wins.
-    totals: BTreeMap<u64, (Box<str>, Usage)>,
-    paths_bytes: usize,
+    /// Keyed by the parent's id and the name's hash. Lookups also compare the name. On a collision the newer entry wins.
+    levels: BTreeMap<(u64, u64), Level>,
+    last_id: u64,
+}
+
+/// A znode whose subtree is cached, or an ancestor of one.
+struct Level {
+    id: u64,
+    name: Box<str>,
+    total: Option<Usage>,
+}
+
+/// A znode that a descent has reached.
+struct Visit<'v> {
+    znode: &'v Znode,
+    /// The position of the parent's visit.
+    parent: usize,
+    /// The id of its [`Level`], if it has one.
+    id: Option<u64>,
+    /// The total of its subtree, and the steps that counting it again would take. Both grow as children are added.
+    total: Usage,
+    steps: usize,
+    is_cached: bool,
 }
 
 impl Subtrees {
@@ -57,70 +74,122 @@ impl Subtrees {
 
     /// Records that the usage of the znode at `path` changed from `before` to `after`. An absent znode has zero usage.
     pub(super) fn replace(&mut self, seed: u64, path: &str, before: Usage, after: Usage) {
-        if self.totals.is_empty() {
+        if self.levels.is_empty() {
             return;
         }
-        for (part, hash) in way_to(seed, path) {
-            if let Some((_, total)) = self.totals.get_mut(&hash).filter(|(known, _)| **known == *part) {
+        let mut key = (ROOT, 0);
+        let mut id = ROOT;
+        for name in names(path) {
+            key = (id, hash_str(seed, name));
+            let Some(level) = self.levels.get_mut(&key).filter(|level| *level.name == *name) else { return };
+            if let Some(total) = &mut level.total {
                 let sum = total.and(after);
                 *total = Usage { znodes: sum.znodes - before.znodes, bytes: sum.bytes - before.bytes };
             }
+            id = level.id;
+        }
+        if after.znodes == 0 {
+            self.levels.remove(&key);
         }
     }
 
     /// The total usage of the subtree at `path`.
     pub(super) fn usage(&mut self, view: &View, path: &str) -> Usage {
-        if let Some((_, total)) = self.totals.get(&hash_str(view.seed, path)).filter(|(known, _)| **known == *path) {
-            return *total;
-        }
-        match view.few_within(path) {
-            Some(few) if few.len() < ZNODES_MIN && is_short(&few) => {
-                few.iter().fold(Usage::default(), |total, znode| total.and(Usage::of_znode(znode.data_len())))
+        let Some(top) = view.znode(path) else { return Usage::default() };
+        let Some(mut visits) = self.descend(view, top) else { return self.scan(view, path) };
+        // Children come after their parents, so each total is complete when this loop reaches it.
+        loop {
+            let Visit { znode, parent, total, mut steps, is_cached, .. } = visits.pop().expect("the top is first");
+            if steps >= STEPS_MIN && !is_cached && znode.num_children() > 0 {
+                self.keep(view.seed, znode.path(), [total].into_iter());
+                steps = 1;
             }
-            // Any znode will do: a subtree that holds most of the znodes probably holds this one.
-            Some(few) => {
-                let total = self.count(view.seed, few.iter().copied(), Way::new(path, few[few.len() / 2].path()));
-                self.keep(hash_str(view.seed, path), path, total);
-                total
-            }
-            None => {
-                let within = || view.iter().filter(|znode| is_within(znode.path(), path));
-                within()
-                    .next()
-                    .map_or_else(Usage::default, |any| self.count(view.seed, within(), Way::new(path, any.path())))
-            }
+            let Some(parent) = visits.get_mut(parent) else { return total };
+            (parent.total, parent.steps) = (parent.total.and(total), parent.steps + steps);
         }
     }
 
-    /// Counts the subtree at the start of `way`, and caches the totals of the large subtrees along it.
-    fn count<'v>(&mut self, seed: u64, znodes: impl Iterator<Item = &'v Znode>, mut way: Way<'_>) -> Usage {
-        for znode in znodes {
-            way.add(znode.path(), Usage::of_znode(znode.data_len()));
+    /// Visits a subtree except below cached totals, parents first. Returns `None` if a scan is cheaper.
+    fn descend<'v>(&self, view: &'v View, top: &'v Znode) -> Option<Vec<Visit<'v>>> {
+        let visit = |znode: &'v Znode, parent, level: Option<&Level>| {
+            let cached = level.and_then(|level| level.total);
+            Visit {
+                znode,
+                parent,
+                id: level.map(|level| level.id),
+                total: cached.unwrap_or(Usage::of_znode(znode.data_len())),
+                steps: 1 + znode.path().len() / STEP_BYTES,
+                is_cached: cached.is_some(),
+            }
+        };
+        let mut visits = vec![visit(top, 0, self.find(view.seed, top.path()))];
+        let mut at = 0;
+        while let Some(&Visit { znode, id, is_cached, .. }) = visits.get(at) {
+            if !is_cached {
+                if visits.len() + znode.num_children() > view.descent_steps_max() {
+                    return None;
+                }
+                for child in znode.children.iter() {
+                    let level = id.and_then(|id| self.child(view.seed, id, &child.0[znode.path().len() + 1..]));
+                    visits.push(visit(view.znode(&child.0).expect("a listed child exists"), at, level));
+                }
+            }
+            at += 1;
         }
-        let mut total = Usage::default();
+        Some(visits)
+    }
+
+    /// Counts the subtree at `path` by scanning all znodes. Caches the totals on the way to one of its znodes.
+    fn scan(&mut self, view: &View, path: &str) -> Usage {
+        let mut within = view.iter().filter(|znode| is_within(znode.path(), path)).peekable();
+        // Any znode will do: a subtree that holds most of the znodes probably holds this one.
+        let mut way = Way::new(path, within.peek().expect("the top exists").path());
+        within.for_each(|znode| way.add(znode.path(), Usage::of_znode(znode.data_len())));
+        let (mut total, mut deepest, mut totals) = (Usage::default(), None, Vec::new());
         for (part, more) in way.parts().rev() {
             total = total.and(more);
-            if total.znodes >= ZNODES_MIN {
-                self.keep(hash_str(seed, part), part, total);
+            if total.znodes >= STEPS_MIN {
+                deepest.get_or_insert(part);
+                totals.push(total);
             }
+        }
+        if let Some(deepest) = deepest {
+            self.keep(view.seed, deepest, totals.into_iter().rev());
         }
         total
     }
 
-    fn keep(&mut self, hash: u64, path: &str, total: Usage) {
-        if self.paths_bytes + path.len() > PATHS_BYTES_MAX {
-            self.forget();
+    /// Caches the totals of the last levels of `path`, the highest first.
+    fn keep(&mut self, seed: u64, path: &str, totals: impl ExactSizeIterator<Item = Usage>) {
+        let above = std::iter::repeat_n(None, names(path).count() - totals.len());
+        let mut id = ROOT;
+        for (name, total) in names(path).zip(above.chain(totals.map(Some))) {
+            let mut new = || {
+                self.last_id += 1;
+                Level { id: self.last_id, name: name.into(), total: None }
+            };
+            let level = self.levels.entry((id, hash_str(seed, name))).or_insert_with(&mut new);
+            if *level.name != *name {
+                *level = new();
+            }
+            level.total = total.or(level.total);
+            id = level.id;
         }
-        self.paths_bytes += path.len();
-        if let Some((known, _)) = self.totals.insert(hash, (path.into(), total)) {
-            self.paths_bytes -= known.len();
-        }
+    }
+
+    fn find(&self, seed: u64, path: &str) -> Option<&Level> {
+        let mut names = names(path);
+        let first = self.child(seed, ROOT, names.next()?)?;
+        names.try_fold(first, |level, name| self.child(seed, level.id, name))
+    }
+
+    fn child(&self, seed: u64, parent: u64, name: &str) -> Option<&Level> {
+        self.levels.get(&(parent, hash_str(seed, name))).filter(|level| *level.name == *name)
     }
 }
 
-/// Whether these paths are short enough to recount each time.
-fn is_short(znodes: &[&Znode]) -> bool {
-    znodes.iter().map(|znode| znode.path().len()).sum::<usize>() <= COUNTED_BYTES_MAX
+fn names(path: &str) -> impl Iterator<Item = &str> {
+    path.split('/').skip(1)
 }
 
 /// Whether a znode is at `path` or below it.
@@ -168,8 +237,12 @@ mod tests {
 
     impl Subtrees {
         /// Whether the total of a subtree is cached.
-        pub(in crate::tree) fn knows(&self, path: &str) -> bool {
-            self.totals.values().any(|(known, _)| **known == *path)
+        pub(in crate::tree) fn knows(&self, view: &View, path: &str) -> bool {
+            self.find(view.seed, path).is_some_and(|level| level.total.is_some())
+        }
+
+        pub(in crate::tree) fn len(&self) -> usize {
+            self.levels.len()
         }
     }
 

@@ -194,11 +194,15 @@ impl View {
     }
 
     /// The znodes of the subtree at `path`, if descending to them is cheaper than scanning all znodes.
-    pub(super) fn few_within(&self, path: &str) -> Option<Vec<&Znode>> {
-        // One descent step costs about as much as 20 steps of a full scan, which follows memory order.
-        let steps_max = 16 + self.nodes.len() / 16;
+    fn few_within(&self, path: &str) -> Option<Vec<&Znode>> {
         let mut few = Vec::new();
-        self.descend(path, steps_max, |znode| few.push(znode)).then_some(few)
+        self.descend(path, self.descent_steps_max(), |znode| few.push(znode)).then_some(few)
+    }
+
+    /// Beyond this many znodes, scanning all znodes is cheaper than descending.
+    pub(super) fn descent_steps_max(&self) -> usize {
+        // One descent step costs about as much as 20 steps of a full scan, which follows memory order.
+        16 + self.nodes.len() / 16
     }
 
     /// Visits the subtree at `path`, if any, parents first. Returns false if it has more than `steps_max` znodes.

@@ -8,7 +8,8 @@
 //! **Long paths.** As in Apache, clients may set any number of watches. But a path can be as long as a request, and 300
 //! watches on 1 MB paths would hold 300 MB. Path bytes beyond [`SHORT_PATH_BYTES`] are therefore limited per watcher
 //! ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path counts once per watcher, because each watcher
-//! gets its own copy of an event. Watches on short paths are never rejected.
+//! gets its own copy of an event. Watches on short paths are never rejected. The shard limits their memory
+//! ([`WatchTable::bytes`]).
 //!
 //! Invariants:
 //! - A path has a slot if and only if it is watched.
@@ -187,7 +188,15 @@ struct Left {
     live: u32,
     /// The long path bytes of those slots.
     long_bytes: u32,
+    /// The bytes of their paths.
+    path_bytes: usize,
 }
+
+/// The approximate memory of a watched path, without its text: the slot, the index entry and the allocator's overhead.
+const PATH_OVERHEAD_BYTES: usize = 80;
+
+/// The memory of a watch: one word at its path and one at its watcher.
+const WATCH_BYTES: usize = 8;
 
 const _: () = assert!(LONG_BYTES_MAX <= u32::MAX as usize, "the count of a watcher has 32 bits");
 
@@ -228,6 +237,7 @@ impl WatchTable {
             }
             let left = &mut self.left[index];
             left.live += 1;
+            left.path_bytes += path.len();
             left.slots.push(slot.0);
             if path.len() > SHORT_PATH_BYTES {
                 // Cannot overflow: the total is at most `LONG_BYTES_MAX`.
@@ -271,12 +281,14 @@ impl WatchTable {
         };
         let mut hearing = std::mem::take(&mut self.hearing);
         if let Some(place) = self.paths.find(path) {
+            let mut modes = 0;
             for word in self.paths.watchers(place.slot).words() {
+                modes |= word;
                 if word & concerned != 0 {
                     hearing.push(word >> MODE_BITS);
                 }
             }
-            if !hearing.is_empty() {
+            if modes & spent != 0 {
                 self.spend(place, &hearing, spent);
             }
         }
@@ -345,6 +357,17 @@ impl WatchTable {
     /// The number of watches as `mntr` reports it: the sum of both tables, so a persistent watch counts twice.
     pub fn len(&self) -> usize {
         self.data_watches + self.child_watches
+    }
+
+    /// The approximate memory of all watches.
+    pub fn bytes(&self) -> usize {
+        self.paths.text_bytes() + self.paths.len() * PATH_OVERHEAD_BYTES + self.len() * WATCH_BYTES
+    }
+
+    /// The approximate memory of one watcher's watches, as if no other watcher shared their paths.
+    pub fn bytes_of(&self, watcher: Watcher) -> usize {
+        let left = self.left.get(watcher.0 as usize);
+        left.map_or(0, |left| left.path_bytes + left.live as usize * (PATH_OVERHEAD_BYTES + WATCH_BYTES))
     }
 
     /// Whether there are no watches.
@@ -430,6 +453,7 @@ impl WatchTable {
         let path = self.paths.path(slot);
         let left = &mut self.left[watcher.0 as usize];
         left.live -= 1;
+        left.path_bytes -= path.len();
         if path.len() > SHORT_PATH_BYTES {
             left.long_bytes -= long_bytes(path) as u32;
             self.long_bytes -= long_bytes(path);

@@ -44,17 +44,29 @@ pub(super) struct Paths {
     hasher: FixedState,
     entries: Vec<Entry>,
     reusable: Vec<PathSlot>,
+    /// The total length of the paths.
+    text_bytes: usize,
     /// Its length is a power of two or zero.
     index: Vec<Place>,
 }
 
 impl Paths {
     pub(super) const fn new(hash_seed: u64) -> Self {
-        Self { hasher: FixedState::with_seed(hash_seed), entries: Vec::new(), reusable: Vec::new(), index: Vec::new() }
+        Self {
+            hasher: FixedState::with_seed(hash_seed),
+            entries: Vec::new(),
+            reusable: Vec::new(),
+            text_bytes: 0,
+            index: Vec::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
         self.entries.len() - self.reusable.len()
+    }
+
+    pub(super) const fn text_bytes(&self) -> usize {
+        self.text_bytes
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -134,6 +146,7 @@ impl Paths {
         if (self.len() + 1) * 4 > self.index.len() * 3 {
             self.rebuild((self.index.len() * 2).max(INDEX_MIN));
         }
+        self.text_bytes += path.len();
         let entry = Entry { path: path.into(), watchers: Watchers::NONE };
         let slot = match self.reusable.pop() {
             Some(slot) => {
@@ -181,7 +194,7 @@ impl Paths {
     pub(super) fn release(&mut self, place: Place) {
         self.unlink(place);
         let slot = place.slot;
-        self.entries[slot.0 as usize].path = Box::default();
+        self.text_bytes -= std::mem::take(&mut self.entries[slot.0 as usize].path).len();
         self.reusable.push(slot);
         if self.is_empty() {
             // The last watch is gone, so release all memory.

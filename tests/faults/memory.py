@@ -3,7 +3,8 @@
 import contextlib
 import os
 
-from tests.faults.common import OPEN, SESSION_MS, SYSTEM_ERROR, Client, Op, Skip, case, create_body, new_server, path_watch, wait_for
+from tests.faults.common import OPEN, SESSION_MS, SYSTEM_ERROR, Client, Gone, Op, Skip, case, create_body, new_server, path_watch, wait_for
+from tests.lib.frames import i32, set_watches_body
 
 GIB = 1 << 30
 CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10}
@@ -80,6 +81,38 @@ def address_space():
     with new_server(CONFIG, launch=["--limit", "AS", str(GIB // 4), str(GIB // 4)]) as server:
         code, said = server.fails_to_start()
         assert code > 0 and "ulimit -v" in said, (code, said)
+
+
+@case
+def watches_without_end():
+    """1 GiB, and a client that sets a million watches on paths of 1 KB: its connection is closed, others keep their watches."""
+    with new_server(CONFIG, launch=["--limit", "AS", str(GIB), str(GIB)]) as server:
+        server.start()
+        modest, greedy = Client(server), Client(server)
+        modest.ask(Op.EXISTS, path_watch("/", True))
+        body = set_watches_body(0, exist=[f"/####-{n:0990}" for n in range(1000)])
+        with contextlib.suppress(Gone):
+            for number in range(1000):
+                greedy.ask(Op.SET_WATCHES, body.replace(b"####", b"%04d" % number))
+        assert server.log().count("watches use too much memory") == 1, server.log_tail()
+        assert modest.exists("/")
+        server.check_healthy()
+
+
+@case
+def requests_that_never_end():
+    """1 GiB, and 700 clients that send all but the end of a 1 MB request: some are closed, others are served."""
+    with new_server(CONFIG | {"maxClientCnxns": 0}, launch=["--limit", "AS", str(GIB), str(GIB)]) as server:
+        server.start()
+        modest, greedy = Client(server), [Client(server) for _ in range(700)]
+        incomplete = i32(1_048_000) + bytes(1_047_000)
+        for client in greedy:
+            client.socket.send(incomplete)
+        wait_for("connections are closed", lambda: "incomplete requests" in server.log())
+        assert modest.exists("/")
+        server.check_healthy()
+        for client in greedy:
+            client.socket.close()
 
 
 @case

@@ -130,6 +130,32 @@ def quota_above_many_znodes(arena):
     arena.check_latency(lambda: client.ask(Op.MULTI, again), rounds=2)
 
 
+@attack(Standalone)
+def quotas_on_deep_subtrees_in_turn(arena):
+    """One multi sets and removes quotas on two subtrees with paths of 32 KB, 20 times in turn: neither is counted again."""
+    client, operations = arena.client(), []
+    for top in ("/deep-a", "/deep-b"):
+        levels = [top + ("/" + "x" * 500) * depth for depth in range(65)]
+        client.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in (*levels, f"/zookeeper/quota{top}")])
+        client.ask_all(Op.CREATE, [create_body(f"{levels[-1]}/{n}", b"", OPEN, 0) for n in range(260)])
+        statistics = f"/zookeeper/quota{top}/zookeeper_stats"
+        operations += [(Op.CREATE, create_body(statistics, b"", OPEN, 0)), (Op.DELETE, path_version(statistics, -1))]
+    arena.check_latency(lambda: client.ask(Op.MULTI, multi_body(operations * 20)))
+
+
+@attack(Standalone)
+def nested_quotas_from_the_bottom(arena):
+    """One multi sets quotas on 200 nested znodes above 20,000 others, the deepest first: these are counted once."""
+    client = arena.client()
+    levels = ["/n" * depth for depth in range(1, 201)]
+    client.ask_all(Op.CREATE, [create_body(root + path, b"", OPEN, 0) for root in ("", "/zookeeper/quota") for path in levels])
+    fill(client, levels[-1], 20_000)
+    creates = [(Op.CREATE, create_body(f"/zookeeper/quota{path}/zookeeper_stats", b"", OPEN, 0)) for path in reversed(levels)]
+    arena.check_latency(lambda: client.ask(Op.MULTI, multi_body(creates)), rounds=1)
+    usage = client.get("/zookeeper/quota/n/zookeeper_stats")[1]
+    check(usage == b"count=20200,bytes=0", f"the usage is {usage}")
+
+
 # --- identities and access control lists ---------------------------------------------------------------
 
 AUTH_ENTRY = (ALL, "auth", "")
@@ -312,6 +338,22 @@ def watchers_of_one_znode(arena):
         watcher.drop()
 
 
+@attack(Standalone)
+def many_events_for_many_watchers(arena):
+    """One multi of 10,000 changes has 200 persistent watchers: two million events delay nobody, and none is lost or late."""
+    client = arena.client()
+    client.create("/fan")
+    watchers = [arena.client() for _ in range(200)]
+    for watcher in watchers:
+        watcher.ask(Op.ADD_WATCH, string("/fan") + i32(0))
+    body = multi_body([(Op.SET_DATA, set_data_body("/fan", b"", -1))] * 10_000)
+    arena.check_latency(lambda: client.ask(Op.MULTI, body))
+    watchers[-1].get("/fan")
+    check(watchers[-1].events == 30_000, f"{watchers[-1].events} of 30,000 events came before the response")
+    for watcher in watchers:
+        watcher.socket.close(reset=True)
+
+
 # --- multis and paths ----------------------------------------------------------------------------------
 
 @attack(Standalone)
@@ -325,6 +367,23 @@ def multi_that_fails_at_its_end(arena):
     for body in (changes, creates):
         assert len(body) < MAX - 8, len(body)
         arena.check_latency(lambda: client.ask(Op.MULTI, body), rounds=2)
+
+
+def ask_together(clients, op, body, times=1):
+    """Each client sends the request so many times before any of them reads."""
+    for client in clients * times:
+        client.push(op, body)
+    for client in clients * times:
+        check(client.take()[1] == OK, f"operation {op} failed")
+
+
+@attack(Standalone)
+def large_multis_of_many_clients(arena):
+    """30 clients send a multi of 12,000 changes each: others wait for one of them, not for all."""
+    clients = [arena.client() for _ in range(30)]
+    clients[0].create("/m")
+    body = multi_body([(Op.SET_DATA, set_data_body("/m", b"", -1))] * 12_000)
+    arena.check_latency(lambda: ask_together(clients, Op.MULTI, body))
 
 
 @attack(Standalone)
@@ -418,3 +477,15 @@ def questions_about_everything(arena):
     for op, body in questions:
         arena.check_latency(lambda: client.ask_all(op, [body] * 20, window=20), rounds=2)
     client.end()
+
+
+class SmallTree(Standalone):
+    """A new server, for requests that scan all znodes. Those of earlier attacks would change their cost."""
+
+
+@attack(SmallTree)
+def counts_of_many_clients(arena):
+    """20 clients count 20,000 descendants again and again: others wait for one count, not for one of each client."""
+    clients = [arena.client() for _ in range(20)]
+    fill(clients[0], "/counted", 20_000)
+    arena.check_latency(lambda: ask_together(clients, Op.GET_ALL_CHILDREN_NUMBER, string("/counted"), 3))

@@ -16,6 +16,20 @@ def end_of_a_session_with_ephemerals(arena):
 
 
 @attack(Standalone)
+def end_of_many_sessions_with_ephemerals(arena):
+    """80 sessions with 1,000 ephemerals each are closed together: nobody waits while these are deleted."""
+    clients = [arena.client() for _ in range(80)]
+    for number, client in enumerate(clients):
+        fill(client, f"/together{number}", 1000, flags=1)
+
+    def strike():
+        for client in clients:
+            client.push(Op.CLOSE_SESSION)
+        check(all(client.take()[1] == OK for client in clients), "a session was not closed")
+    arena.check_latency(strike, rounds=1)
+
+
+@attack(Standalone)
 def expiry_of_a_session_with_ephemerals(arena):
     """A session with 50,000 ephemerals expires while clients that do not read watch them: nobody else waits."""
     client = arena.client(timeout_ms=4000)

@@ -17,15 +17,12 @@
 //! stay in the socket, where their arrival still counts as a heartbeat.
 //!
 //! The [`Load`] bounds all connections of a shard together. If too many requests wait for the disk, the shard stops
-//! reading from connections that would add more. Reads that need not queue continue. If too many responses are unsent,
-//! the connection with the largest backlog is closed.
+//! reading from connections that would add more. Reads that need not queue continue. If unsent responses and
+//! incomplete requests occupy too much, the connection with the largest backlog is closed.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
 use smallvec::SmallVec;
@@ -40,7 +37,9 @@ use crate::time::{Instant, WallTime};
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
 
+use super::deferred::Deferred;
 use super::identities::Identities;
+use super::load::Load;
 use super::secured::Secured;
 
 /// Reading from a connection pauses at this many pending requests.
@@ -124,6 +123,11 @@ impl Queued {
         }
     }
 
+    /// Its part of [`Load::multi_bytes`].
+    fn multi_len(&self) -> Option<usize> {
+        if let Self::Write { op: OpCode::MULTI, len, .. } = self { Some(*len) } else { None }
+    }
+
     /// Whether the request waits for the replica, not just for earlier requests.
     pub(super) fn is_write(&self) -> bool {
         matches!(self, Self::Write { .. })
@@ -157,44 +161,6 @@ impl ConnectionStats {
         self.last_xid = xid.0;
         self.last_zxid = zxid;
         self.last_answer = Some(now);
-    }
-}
-
-/// Bytes buffered by all connections of a shard.
-#[derive(Debug)]
-pub(super) struct Load {
-    /// Bodies of requests that are not answered yet.
-    pub(super) queued: Cell<usize>,
-    /// Unsent responses and events, and the requests that were read ahead meanwhile.
-    pub(super) held: Cell<usize>,
-    held_max: usize,
-    /// The sum of `held` over all shards, and its limit.
-    held_by_all: Arc<AtomicUsize>,
-    held_by_all_max: usize,
-}
-
-impl Load {
-    /// `held_max` is this shard's share of the server's limit.
-    pub(super) fn new(held_max: usize, shards: usize, held_by_all: Arc<AtomicUsize>) -> Self {
-        let held_by_all_max = held_max.saturating_mul(shards);
-        Self { queued: Cell::new(0), held: Cell::new(0), held_max, held_by_all, held_by_all_max }
-    }
-
-    /// Whether connections have to be closed: the shard holds more than its part, and all shards together hold too much.
-    pub(super) fn is_too_much(&self) -> bool {
-        self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
-    }
-
-    /// Whether requests may be read ahead. That ends at half of the limit, so that it is never the reason to close a connection.
-    fn allows_reading_ahead(&self) -> bool {
-        self.held.get() < self.held_max / 2
-    }
-
-    /// A connection held `before` bytes, and now holds `now`.
-    fn book(&self, before: usize, now: usize) {
-        self.held.update(|bytes| bytes - before + now);
-        // It wraps for a moment at most.
-        self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }
 
@@ -234,10 +200,12 @@ pub(super) struct Connection {
     held: usize,
     /// Bytes of answers that the writer task has taken.
     pub(super) in_writer: usize,
-    /// Bytes of requests that wait because the client does not read its responses.
+    /// Bytes of requests that are incomplete, or that wait while the connection is paused.
     read_ahead: usize,
     /// Bytes in the socket's receive buffer at the last check: see [`Connection::has_unread_news`].
     unread: usize,
+    /// Output that is sent before `out`, during a large fan-out of watch events.
+    pub(super) deferred: Option<Box<Deferred>>,
     /// Frames to send.
     pub(super) out: Vec<u8>,
     /// A writer task is waiting for the socket and will send `out`.
@@ -288,6 +256,7 @@ impl Connection {
             in_writer: 0,
             read_ahead: 0,
             unread: 0,
+            deferred: None,
             out: Vec::new(),
             is_writing: false,
             reader: None,
@@ -328,7 +297,17 @@ impl Connection {
     /// Whether so many answers wait for the client that no more of its requests are executed.
     pub(super) fn waits_for_client(&self) -> bool {
         let is_ahead = self.read_ahead >= READ_AHEAD_MAX;
-        self.out.len() + self.in_writer >= if is_ahead { OUT_AHEAD_BYTES } else { OUT_PAUSE_BYTES }
+        self.out_bytes() + self.in_writer >= if is_ahead { OUT_AHEAD_BYTES } else { OUT_PAUSE_BYTES }
+    }
+
+    /// The memory of the output that the writer task has not taken yet, including shared events.
+    pub(super) fn out_bytes(&self) -> usize {
+        self.out.len() + self.deferred.as_ref().map_or(0, |deferred| deferred.bytes())
+    }
+
+    /// The memory that the connection occupies, including shared events.
+    pub(super) fn backlog(&self) -> usize {
+        self.out_bytes() + self.in_writer + self.read_ahead
     }
 
     /// Whether its requests are to be read although they are not executed yet.
@@ -340,7 +319,7 @@ impl Connection {
             && self.load.allows_reading_ahead()
     }
 
-    /// Records how many request bytes wait for the client to read its responses.
+    /// Records how many request bytes are received but not handled.
     pub(super) fn set_read_ahead(&mut self, len: usize) {
         if self.read_ahead != len {
             self.read_ahead = len;
@@ -382,6 +361,9 @@ impl Connection {
         assert!(!is_long, "a long read must not be queued");
         self.queue_bytes += request.len();
         self.load.queued.update(|bytes| bytes + request.len());
+        if let Some(len) = request.multi_len() {
+            self.load.multi_bytes.update(|bytes| bytes + len);
+        }
         self.waiting_reads += usize::from(request.is_read());
         self.queue.push_back(request);
     }
@@ -391,8 +373,19 @@ impl Connection {
         let request = self.queue.pop_front()?;
         self.queue_bytes -= request.len();
         self.load.queued.update(|bytes| bytes - request.len());
+        if let Some(len) = request.multi_len() {
+            self.load.multi_bytes.update(|bytes| bytes - len);
+        }
         self.waiting_reads -= usize::from(request.is_read());
         Some(request)
+    }
+
+    /// Forgets the pending requests of a connection that gets no more responses.
+    pub(super) fn abandon_queue(&mut self) {
+        let multis: usize = self.queue.drain(..).filter_map(|request| request.multi_len()).sum();
+        self.load.abandoned_multi_bytes.update(|bytes| bytes + multis);
+        self.load.queued.update(|bytes| bytes - self.queue_bytes);
+        (self.queue_bytes, self.waiting_reads) = (0, 0);
     }
 
     /// Whether the oldest pending request can be answered without waiting for the replica.
@@ -407,15 +400,19 @@ impl Connection {
 
     /// The next bytes for the socket: plaintext responses or TLS records.
     pub(super) fn unsent(&mut self) -> &mut Vec<u8> {
+        if self.deferred.is_some() {
+            Deferred::advance(&mut self.deferred, &mut self.out);
+        }
+        let plain = self.deferred.as_mut().map_or(&mut self.out, |deferred| &mut deferred.ready);
         match &mut self.tls {
-            None => &mut self.out,
-            Some(tls) => tls.unsent(&mut self.out),
+            None => plain,
+            Some(tls) => tls.unsent(plain),
         }
     }
 
     /// Whether there is something for the socket.
     pub(super) fn has_unsent(&self) -> bool {
-        !self.out.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.wants_to_say())
+        !self.out.is_empty() || self.deferred.is_some() || self.tls.as_ref().is_some_and(|tls| tls.wants_to_say())
     }
 
     /// Wakes the reader if it waits and has something to do.
@@ -425,14 +422,14 @@ impl Connection {
         }
     }
 
-    /// Updates the shard's load with this connection's backlog, and returns the backlog in bytes.
-    pub(super) fn book_held(&mut self) -> usize {
-        let now = self.out.len() + self.in_writer + self.read_ahead;
+    /// Updates the shard's load with this connection's backlog. Shared events count there by themselves.
+    pub(super) fn book_held(&mut self) {
+        let deferred = self.deferred.as_ref().map_or(0, |deferred| deferred.own_bytes());
+        let now = self.out.len() + deferred + self.in_writer + self.read_ahead;
         if now != self.held {
             self.load.book(self.held, now);
             self.held = now;
         }
-        now
     }
 
     /// Frees the capacity left over from a burst.
@@ -449,6 +446,7 @@ impl Connection {
     pub(super) fn give_up(&mut self) {
         self.stage = Stage::Ending;
         self.out = Vec::new();
+        self.deferred = None;
         if let Some(tls) = &mut self.tls {
             tls.forget();
         }
@@ -471,7 +469,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.load.queued.update(|bytes| bytes - self.queue_bytes);
+        self.abandon_queue();
         self.load.book(self.held, 0);
     }
 }

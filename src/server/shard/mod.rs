@@ -15,12 +15,16 @@
 mod ahead;
 mod askers;
 mod connection;
+mod deferred;
 mod derived;
+mod fan_out;
 mod four_letter;
 mod handshake;
 mod handshakes;
 mod identities;
 mod lease;
+mod load;
+mod multis;
 mod publish;
 mod read_meter;
 mod received;
@@ -33,6 +37,7 @@ mod serve;
 pub(super) mod slots;
 mod stats;
 mod turn;
+mod watch_budget;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -62,10 +67,12 @@ use super::options::ShardOptions;
 pub(super) use super::per_address::Door;
 use super::per_address::PerAddress;
 use askers::Askers;
-use connection::{Connection, Load, Stage};
+use connection::{Connection, Stage};
 use handshakes::Handshakes;
 use identities::Identities;
 use lease::Lease;
+use load::Load;
+use multis::Multis;
 use rounds::Rounds;
 use slots::Slots;
 use stats::ShardStats;
@@ -113,6 +120,8 @@ pub(super) struct SharedCounts {
     pub(super) newest: AtomicI64,
     /// Bytes of unsent responses and events.
     pub(super) held: Arc<AtomicUsize>,
+    /// Bytes of watches by shard, as last reported.
+    pub(super) watch_bytes: Vec<AtomicUsize>,
     /// Until when shards may answer clients.
     pub(super) lease: Lease,
     /// The client port after a reconfiguration; 0 if unchanged.
@@ -126,6 +135,7 @@ impl SharedCounts {
         Self {
             newest: AtomicI64::new(version.zxid().0),
             by_shard: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+            watch_bytes: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
             trace_mask: AtomicI64::new(TRACE_MASK_DEFAULT),
             ..Self::default()
         }
@@ -201,6 +211,7 @@ struct State {
     /// The responses of this turn.
     turn: Turn,
     rounds: Rounds,
+    multis: Multis,
     load: Rc<Load>,
     /// Connections that are paused until fewer requests wait for the disk.
     waiting_for_room: Vec<ConnectionId>,
@@ -431,6 +442,9 @@ impl Shard {
                 let (state, now) = (&mut *self.state.borrow_mut(), clock::now());
                 state.tell_heard(now);
                 state.end_worn();
+                state.release_abandoned_multis();
+                state.make_room(&self.options);
+                self.report_watch_bytes(state);
                 state.close_left(now, Duration::from_millis(u64::from(self.options.tick_ms)));
                 // A very late tick means that the process or machine was paused. Skip the timeouts until the next tick,
                 // so that pending input is read first.
@@ -502,6 +516,7 @@ impl State {
             waiting_for_version: Vec::new(),
             dirty: Vec::new(),
             rounds: Rounds::default(),
+            multis: Multis::default(),
             turn: Turn::default(),
             load: Rc::new(Load::new(options.held_bytes_max, 1, Arc::default())),
             waiting_for_room: Vec::new(),
@@ -528,6 +543,7 @@ impl State {
 
     /// Resumes paused connections once the queued requests are within the shard's limit.
     fn make_room(&mut self, options: &ShardOptions) {
+        self.admit_multis();
         if self.waiting_for_room.is_empty() || self.load.queued.get() > options.queued_bytes_max {
             return;
         }
@@ -544,14 +560,17 @@ impl State {
         while self.load.is_too_much() {
             // Closing connections release their backlog anyway.
             let staying = self.connections.iter_mut().filter(|(_, connection)| connection.stage != Stage::Ending);
-            let held = staying.map(|(_, connection)| (connection.book_held(), connection));
+            let held = staying.map(|(_, connection)| {
+                connection.book_held();
+                (connection.backlog(), connection)
+            });
             let Some((bytes, connection)) = held.max_by_key(|(bytes, _)| *bytes).filter(|(bytes, _)| *bytes > 0) else {
                 return;
             };
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, bytes, max = options.held_bytes_max,
-                "too many unsent responses, closing the connection with the largest backlog"
+                "too many unsent responses and incomplete requests, closing the connection with the largest backlog"
             );
             connection.give_up();
         }

@@ -6,25 +6,24 @@
 //!
 //! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
 //! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
-//! in between, so the order is unchanged.
+//! in between, so the order is unchanged. Large numbers of events are not copied here: see [`super::fan_out`].
 
 use std::hint::black_box;
 use std::rc::Rc;
 
 use crate::admin::figures::{Counter, Measure};
 use crate::latency;
-use crate::pipeline::{self, Hearers};
+use crate::pipeline;
 use crate::replica::batch::{Published, Reply, ReplyKind, Segment};
 use crate::rt::clock;
 use crate::server::options::ShardOptions;
 use crate::time::Instant;
 use crate::tree::{AHEAD_MAX, Change};
-use crate::watch::Watcher;
 use crate::wire::header::RequestHeader;
-use crate::wire::watch_event::{EventType, put_event_frame};
+use crate::wire::watch_event::EventType;
 
-use super::LENGTH_FIELD_LEN;
 use super::connection::{OUT_MAX_BYTES, Queued, Stage};
+use super::fan_out::FanOut;
 use super::{Shard, State};
 
 /// Output is flushed after this many bytes.
@@ -38,23 +37,26 @@ impl Shard {
         let answers = published.segments.iter().map(own).sum();
         let passed = now.since(published.decided);
         self.state.borrow_mut().stats.stages.record_n(latency::Stage::Publish, passed, answers);
+        let mut fan_out = FanOut::default();
         for segment in &published.segments {
-            self.take_segment(segment, now);
+            self.take_segment(segment, &mut fan_out, now);
         }
-        self.state.borrow_mut().make_room(&self.options);
+        let state = &mut *self.state.borrow_mut();
+        state.release_abandoned_multis();
+        state.make_room(&self.options);
     }
 
-    fn take_segment(self: &Rc<Self>, segment: &Segment, now: Instant) {
+    fn take_segment<'c>(self: &Rc<Self>, segment: &'c Segment, fan_out: &mut FanOut<'c>, now: Instant) {
         self.state.borrow_mut().version = segment.version.clone();
         let mut unblocked = Vec::new();
         let mut fired = 0;
         for reply in &segment.replies[usize::from(self.number)] {
-            self.fire(&segment.changes[fired..reply.changes_before]);
+            self.fire(&segment.changes[fired..reply.changes_before], fan_out);
             fired = reply.changes_before;
             self.state.borrow_mut().deliver(reply, &segment.frames, now, &mut unblocked);
             self.send_portion();
         }
-        self.fire(&segment.changes[fired..]);
+        self.fire(&segment.changes[fired..], fan_out);
         for slot in unblocked {
             while self.state.borrow_mut().run_unblocked(&self.options, slot, now) {
                 self.send_portion();
@@ -63,24 +65,27 @@ impl Shard {
     }
 
     /// Sends the watch events for `changes`.
-    fn fire(self: &Rc<Self>, changes: &[Change]) {
+    fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fan_out: &mut FanOut<'c>) {
         if self.state.borrow().watches.is_empty() {
             return;
         }
-        let (mut hearing, mut hearers) = (Vec::new(), Hearers::default());
+        let mut hearing = Vec::new();
         for (at, change) in changes.iter().enumerate() {
             if at % AHEAD_MAX == 0 {
                 look_ahead(&changes[at..]);
             }
             pipeline::fire(&mut self.state.borrow_mut().watches, change, |watcher| hearing.push(watcher));
-            if let (Some(measure), 1..) = (measure_of(change.event), hearing.len()) {
+            if hearing.is_empty() {
+                continue;
+            }
+            if let Some(measure) = measure_of(change.event) {
                 self.state.borrow_mut().stats.figures.record(measure, hearing.len() as u64);
             }
-            for watcher in hearing.drain(..) {
-                self.state.borrow_mut().tell(&self.options, change, watcher, &mut hearers);
-                self.send_portion();
-            }
+            self.state.borrow_mut().tell_all(&self.options, fan_out, change, &hearing);
+            hearing.clear();
+            self.send_portion();
         }
+        self.state.borrow_mut().end_run(&self.options, fan_out);
     }
 
     /// Flushes the output if it has reached `PORTION_BYTES`.
@@ -110,24 +115,6 @@ const fn measure_of(event: EventType) -> Option<Measure> {
 }
 
 impl State {
-    /// Sends a watch event if the watcher is allowed to see it.
-    fn tell(&mut self, options: &ShardOptions, change: &Change, watcher: Watcher, hearers: &mut Hearers) {
-        // Nothing is sent after a connection's last response.
-        let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.stage != Stage::Ending);
-        let Some(connection) = connection else {
-            return;
-        };
-        if !hearers.may_hear(watcher, change, &connection.identities, &options.auth) {
-            return;
-        }
-        let before = connection.out.len();
-        put_event_frame(&mut connection.out, change.event, &change.path, change.zxid);
-        let len = connection.out.len() - before;
-        self.turn.bytes += len;
-        self.stats.figures.add(Counter::WatchBytes, (len - LENGTH_FIELD_LEN) as u64);
-        self.count_sent(watcher.0);
-    }
-
     /// Hands an answer to its connection.
     fn deliver(&mut self, reply: &Reply, frames: &[u8], now: Instant, unblocked: &mut Vec<u32>) {
         let id = reply.connection;
@@ -180,7 +167,7 @@ impl State {
             connection.resume();
             return false;
         }
-        let is_over = connection.out.len() > OUT_MAX_BYTES;
+        let is_over = connection.out_bytes() > OUT_MAX_BYTES;
         match connection.dequeue() {
             // The next flush closes the connection, so skip this read.
             Some(Queued::Read { .. }) if is_over => true,

@@ -6,6 +6,9 @@
 /// Capacity that is kept although little of it is in use.
 const KEEP_BYTES: usize = 512 << 10;
 
+/// A buffer of up to this size does not count towards the memory limit.
+const UNCOUNTED_BYTES: usize = 4 << 10;
+
 #[derive(Debug, Default)]
 pub(super) struct Received {
     bytes: Vec<u8>,
@@ -22,6 +25,14 @@ impl Received {
     /// Number of unhandled bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len() - self.taken
+    }
+
+    /// The memory that the unhandled bytes occupy, if it is worth counting. A few bytes can keep a large buffer.
+    pub(super) fn held_bytes(&self) -> usize {
+        if self.len() == 0 || self.bytes.capacity() <= UNCOUNTED_BYTES {
+            return 0;
+        }
+        self.bytes.len().max(self.bytes.capacity().min(KEEP_BYTES))
     }
 
     /// The buffer that new bytes are appended to.
@@ -75,6 +86,20 @@ mod tests {
             received.take(len);
         }
         assert!(received.len() > 0, "some are left");
+    }
+
+    #[test]
+    fn an_incomplete_request_counts_with_the_buffer_that_it_keeps() {
+        let mut received = Received::default();
+        received.tail().resize(100, 1);
+        assert_eq!(received.held_bytes(), 0);
+        received.tail().resize(400_000, 1);
+        received.take(399_999);
+        assert!(received.held_bytes() >= 400_000);
+        received.tail().resize(1 << 20, 1);
+        assert_eq!(received.held_bytes(), 1 << 20);
+        received.take(1 << 20);
+        assert_eq!(received.held_bytes(), 0);
     }
 
     #[test]

@@ -27,7 +27,7 @@ use super::ahead::look_ahead;
 use super::connection::{Connection, Queued, Stage};
 use super::identities::TooMany;
 use super::received::Received;
-use super::rounds::{Rounds, large_len, round_cost};
+use super::rounds::{OVERRUN_MAX, Rounds, large_len, round_cost};
 use super::serve::Flow;
 use super::{Shard, State};
 
@@ -48,7 +48,7 @@ impl Shard {
         let is_held = turn_end > state.lease;
         let handed_before = state.outgoing.items.len();
         let bytes = received.rest();
-        let (mut taken, mut requests, mut untimed) = (0, 0, 0);
+        let (mut taken, mut requests, mut untimed, mut has_long) = (0, 0, 0, false);
         // Requests before this offset were already considered for prefetching.
         let mut looked_through = 0;
         let flow = loop {
@@ -61,12 +61,9 @@ impl Shard {
             if connection.stage == Stage::New
                 && let Some(word) = Word::parse(*head)
             {
-                // `stmk` has an eight-byte argument.
-                let argument_len = if word == Word::Stmk { STMK_ARGUMENT_LEN } else { 0 };
-                let Some(argument) = rest.get(LEN..LEN + argument_len) else { break Flow::Read };
-                let argument = argument.to_vec();
-                taken += LEN + argument_len;
-                state.word(self, slot, word, &argument);
+                let Some(argument) = argument_of(word, &rest[LEN..]) else { break Flow::Read };
+                taken += LEN + argument.len();
+                state.word(self, slot, word, argument);
                 continue;
             }
             let len = i32::from_be_bytes(*head);
@@ -92,6 +89,7 @@ impl Shard {
             let is_long = op.is_some_and(read::is_long);
             // Authentication is slow: it computes a hash and reorders the client's identities.
             let is_proof = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
+            has_long |= is_long;
             untimed += if is_long || is_proof { UNTIMED_MAX } else { 1 };
             if let Some(flow) = wait_for_turn(connection, &mut state.rounds, &state.version, (slot, frame), is_long) {
                 break flow;
@@ -99,6 +97,9 @@ impl Shard {
             if state.load.queued.get() > self.options.queued_bytes_max && adds_to_queue(connection, frame) {
                 connection.waits_for_room = true;
                 state.waiting_for_room.push(connection.id);
+                break Flow::Pause;
+            }
+            if op == Some(OpCode::MULTI) && !state.multis.enter(connection, len, state.load.multi_bytes.get()) {
                 break Flow::Pause;
             }
             if taken >= looked_through {
@@ -112,14 +113,22 @@ impl Shard {
                 break flow;
             }
         };
-        if requests > 0 {
-            state.handed_on(handed_before, requests, now);
-        }
         received.take(taken);
+        let is_late = requests > 0 && state.handed_on(handed_before, requests, now) > turn_end + OVERRUN_MAX;
+        self.limit_memory(state, slot, flow, received);
+        if is_late && has_long { state.charge_overrun(flow) } else { flow }
+    }
+
+    /// Counts the connection's incomplete request, and closes the largest holders of a budget that is exceeded.
+    fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, received: &Received) {
+        self.limit_watches(state);
         if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
-            connection.set_read_ahead(0);
+            let bytes = received.held_bytes();
+            connection.set_read_ahead(bytes);
+            if bytes > 0 {
+                state.shed(&self.options);
+            }
         }
-        flow
     }
 
     #[cold]
@@ -130,6 +139,11 @@ impl Shard {
             "request length is invalid or too large (jute.maxbuffer), closing connection"
         );
     }
+}
+
+/// The argument of a four-letter command; `None` until it is complete. Only `stmk` has one.
+fn argument_of(word: Word, rest: &[u8]) -> Option<&[u8]> {
+    rest.get(..if word == Word::Stmk { STMK_ARGUMENT_LEN } else { 0 })
 }
 
 /// Returns what to do instead of handling the connection's next request, if anything.
@@ -191,8 +205,8 @@ fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
 
 impl State {
     /// Records the timing of `requests` parsed requests that arrived at `received`. Reads are already answered. The
-    /// items for the replica start at index `handed_before`.
-    fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) {
+    /// items for the replica start at index `handed_before`. Returns the current time.
+    fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) -> Instant {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);
         self.turn.ready(now);
@@ -203,6 +217,7 @@ impl State {
                 ShardItem::Heard { .. } | ShardItem::Ask(_) | ShardItem::Told(..) => {}
             }
         }
+        now
     }
 
     fn dispatch(&mut self, options: &ShardOptions, (slot, stage): (u32, Stage), frame: &[u8], now: Instant) -> Flow {

@@ -5,6 +5,8 @@
 //! large wait in line. Each new round admits as many as fit, and at least one. Between rounds, all other ready tasks
 //! run and the sockets are polled.
 //!
+//! A read can also take long although its response is short. It fills the round if it overruns its connection's turn.
+//!
 //! Small responses never wait here, and sizes are only estimated once a round is full.
 
 use std::collections::VecDeque;
@@ -12,6 +14,7 @@ use std::future::poll_fn;
 use std::mem;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use crate::pipeline::read;
 use crate::rt::executor::{spawn_local, yield_now};
@@ -22,10 +25,14 @@ use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::request::PathWatchRequest;
 
+use super::serve::Flow;
 use super::{Shard, State};
 
 /// Bytes of answers after which a round is full.
 const ROUND_BYTES: usize = 1 << 20;
+
+/// A long read fills the round if it ends this much later than its connection's turn.
+pub(super) const OVERRUN_MAX: Duration = Duration::from_micros(200);
 
 /// A response is large from this many bytes of znode data.
 const LARGE_DATA: usize = 64 << 10;
@@ -92,6 +99,19 @@ impl Rounds {
         }
         self.has_task = !self.turns.is_empty();
         self.has_task
+    }
+}
+
+impl State {
+    /// Fills the round after a long read. A connection with more requests joins the line instead of yielding, or it
+    /// would run in every round in addition to the admitted one.
+    pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
+        self.turn.round_bytes += ROUND_BYTES;
+        if flow != Flow::Yield {
+            return flow;
+        }
+        self.rounds.wants(ROUND_BYTES);
+        Flow::Line
     }
 }
 
@@ -181,6 +201,18 @@ mod tests {
         assert_eq!(round_cost(1000, ErrorCode::OK), 0);
         assert_eq!(round_cost(LARGE_DATA, ErrorCode::OK), LARGE_DATA);
         assert_eq!(round_cost(20, ErrorCode::SYSTEM_ERROR), ROUND_BYTES);
+    }
+
+    #[test]
+    fn a_read_that_overruns_its_turn_fills_the_round() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let options = Options::in_folder(folder.path()).shard;
+        let version = Tree::new(tree::Options::default()).cut();
+        let mut state = State::new(Standing::Standalone, version, inbox::channel(1).0, &options);
+        assert_eq!(state.charge_overrun(Flow::Read), Flow::Read);
+        state.measure_turn();
+        assert!(state.rounds.is_full());
+        assert_eq!((state.charge_overrun(Flow::Yield), state.rounds.wanted), (Flow::Line, ROUND_BYTES));
     }
 
     /// When many clients request a megabyte at once, other tasks run after each response.

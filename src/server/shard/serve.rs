@@ -214,6 +214,10 @@ impl Shard {
 
     /// Waits for the last response to be sent, then releases the connection's resources.
     async fn end(self: Rc<Self>, slot: u32, stream: &Stream, door: Door) {
+        if let Some(own) = self.state.borrow_mut().connections.get_mut(slot).filter(|own| own.stage == Stage::Ending) {
+            // Its requests must not make others wait while its client is slow to read.
+            own.abandon_queue();
+        }
         let _ = timeout(self.options.drain_timeout, self.last_words_sent(slot)).await;
         while !self.state.borrow_mut().watches.drop_some(State::watcher(slot), WATCHES_AT_ONCE) {
             yield_now().await;
@@ -258,7 +262,7 @@ impl Shard {
             let state = &mut *self.state.borrow_mut();
             match state.connections.get_mut(slot) {
                 Some(connection)
-                    if connection.stage == Stage::Ending && (connection.is_writing || !connection.out.is_empty()) =>
+                    if connection.stage == Stage::Ending && (connection.is_writing || connection.out_bytes() > 0) =>
                 {
                     connection.reader = Some(cx.waker().clone());
                     Poll::Pending
@@ -276,7 +280,7 @@ impl Shard {
             return;
         };
         connection.is_dirty = false;
-        if connection.out.len() > OUT_MAX_BYTES {
+        if connection.out_bytes() > OUT_MAX_BYTES {
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, "client does not read its responses, closing connection"
@@ -351,7 +355,7 @@ impl Shard {
     /// The writer task: sends the remaining output as the client reads it.
     async fn write_on(self: Rc<Self>, slot: u32, stream: Rc<Stream>) {
         loop {
-            let bytes = {
+            let (bytes, has_deferred) = {
                 let state = &mut *self.state.borrow_mut();
                 let Some(connection) = state.connections.get_mut(slot).filter(|own| Rc::ptr_eq(&own.stream, &stream))
                 else {
@@ -370,7 +374,7 @@ impl Shard {
                 connection.in_writer = bytes.len();
                 connection.book_held();
                 connection.resume();
-                bytes
+                (bytes, connection.deferred.is_some())
             };
             if let Err(error) = self.write_heard(slot, &stream, &bytes).await {
                 tracing::debug!(target: "client", peer = %stream.peer(), %error, "connection lost");
@@ -381,6 +385,10 @@ impl Shard {
                     connection.give_up();
                 }
                 return;
+            }
+            if has_deferred {
+                // Hundreds of writers may have megabytes of events to copy, and their sockets may never be full.
+                yield_now().await;
             }
         }
     }

@@ -338,12 +338,15 @@ fn what_is_below_a_quota_is_counted_once() {
         usage
     };
     assert_eq!(recounted(&mut world, "/a"), "count=1004,bytes=3000");
-    assert!(["/a", "/a/b", "/a/b/c"].iter().all(|part| world.tree.subtrees.knows(part)), "found on the way");
+    assert!(
+        ["/a", "/a/b", "/a/b/c"].iter().all(|part| world.tree.subtrees.knows(world.tree.view(), part)),
+        "found on the way"
+    );
     world.create("/a/bb/x", "1");
     world.create("/a/b/x", "12");
     world.set("/a/b/c/7", "1", 1);
     world.delete("/a/b/c/8");
-    assert!(world.tree.subtrees.knows("/a/b/c"), "it follows each change");
+    assert!(world.tree.subtrees.knows(world.tree.view(), "/a/b/c"), "it follows each change");
     assert_eq!(recounted(&mut world, "/a"), "count=1005,bytes=2998");
     assert_eq!(recounted(&mut world, "/a/b"), "count=1002,bytes=2997");
     assert_eq!(recounted(&mut world, "/a/b/c"), "count=1000,bytes=2995");
@@ -352,6 +355,42 @@ fn what_is_below_a_quota_is_counted_once() {
     assert_eq!(recounted(&mut world, "/a/b/c"), "count=1001,bytes=3001");
     world.tree.rewind(&version);
     assert_eq!(recounted(&mut world, "/a/b/c"), "count=1000,bytes=2995");
+}
+
+/// Counting one deep subtree must not evict another, or a client could make the server count both again and again.
+#[test]
+fn totals_stay_cached_until_their_znodes_are_deleted() {
+    let mut world = World::new();
+    let mut paths = Vec::new();
+    // The first two are large enough for a scan. The last is counted by a descent.
+    for (top, depth, leaves) in [("/a", 64, 600), ("/b", 64, 600), ("/c", 3, 40)] {
+        let mut path = top.to_owned();
+        for _ in 0..depth {
+            paths.push(path.clone());
+            path = format!("{path}/{}", "x".repeat(500));
+        }
+        paths.push(path.clone());
+        paths.extend((0..leaves).map(|leaf| format!("{path}/{leaf}")));
+    }
+    let apply = |world: &mut World, op, txn: &Txn<'_>| {
+        world.zxid += 1;
+        assert_eq!(world.tree.apply(&header(op, world.zxid), txn, &mut Vec::new()).err, ErrorCode::OK);
+    };
+    for path in &paths {
+        apply(&mut world, OpCode::CREATE2, &create(path, b"12", CreateKind::Persistent, -1));
+    }
+    let usage = |world: &mut World, path: &str| {
+        let usage = world.tree.subtrees.usage(&world.tree.head, path);
+        (usage.znodes, usage.bytes)
+    };
+    assert_eq!(["/a", "/b", "/c"].map(|top| usage(&mut world, top)), [(665, 1330), (665, 1330), (44, 88)]);
+    let parent_of_leaves = &paths[paths.len() - 41];
+    assert!(["/a", "/b", parent_of_leaves].iter().all(|path| world.tree.subtrees.knows(world.tree.view(), path)));
+    for (deleted, path) in (1..).zip(paths.iter().rev()) {
+        apply(&mut world, OpCode::DELETE, &Txn::Delete { path: path.as_str().into() });
+        assert_eq!(usage(&mut world, "/c").0, 44_usize.saturating_sub(deleted));
+    }
+    assert_eq!(world.tree.subtrees.len(), 0);
 }
 
 #[test]

@@ -1,0 +1,54 @@
+//! The memory that all connections of a shard occupy together.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Bytes buffered by all connections of a shard.
+#[derive(Debug)]
+pub(super) struct Load {
+    /// Bodies of requests that are not answered yet.
+    pub(super) queued: Cell<usize>,
+    /// Bytes of `multi` requests that are not answered yet, and the part of them whose connections have closed.
+    pub(super) multi_bytes: Cell<usize>,
+    pub(super) abandoned_multi_bytes: Cell<usize>,
+    /// Unsent responses and events, and requests that are incomplete or were read ahead.
+    pub(super) held: Cell<usize>,
+    held_max: usize,
+    /// The sum of `held` over all shards, and its limit.
+    held_by_all: Arc<AtomicUsize>,
+    held_by_all_max: usize,
+}
+
+impl Load {
+    /// `held_max` is this shard's share of the server's limit.
+    pub(super) fn new(held_max: usize, shards: usize, held_by_all: Arc<AtomicUsize>) -> Self {
+        let held_by_all_max = held_max.saturating_mul(shards);
+        Self {
+            queued: Cell::new(0),
+            multi_bytes: Cell::new(0),
+            abandoned_multi_bytes: Cell::new(0),
+            held: Cell::new(0),
+            held_max,
+            held_by_all,
+            held_by_all_max,
+        }
+    }
+
+    /// Whether connections have to be closed: the shard holds more than its part, and all shards together hold too much.
+    pub(super) fn is_too_much(&self) -> bool {
+        self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
+    }
+
+    /// Whether requests may be read ahead. That ends at half of the limit, so that it is never the reason to close a connection.
+    pub(super) fn allows_reading_ahead(&self) -> bool {
+        self.held.get() < self.held_max / 2
+    }
+
+    /// A connection held `before` bytes, and now holds `now`.
+    pub(super) fn book(&self, before: usize, now: usize) {
+        self.held.update(|bytes| bytes - before + now);
+        // It wraps for a moment at most.
+        self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,111 @@
+//! Limits how much work a shard's `multi` requests give the replica at once.
+//!
+//! The replica handles writes in order, and a 1 MB `multi` takes about 30 ms. Other clients would wait for all that
+//! arrived before their own requests. So a shard passes on about [`IN_FLIGHT_MAX`] bytes of them, and further ones wait
+//! in line until those are answered. Other writes, and small multis that are not pipelined, do not wait.
+
+use std::collections::VecDeque;
+
+use super::State;
+use super::connection::{Connection, Stage};
+use crate::replica::message::ConnectionId;
+
+/// No further `multi` starts while this many bytes of them are unanswered. They take the replica about 7 ms.
+const IN_FLIGHT_MAX: usize = 256 << 10;
+
+/// A `multi` below this size never waits if it is the connection's only pending request.
+const SMALL_BYTES: usize = 4 << 10;
+
+/// The connections whose next request is a `multi` that has to wait, each with the request's size.
+#[derive(Debug, Default)]
+pub(super) struct Multis {
+    line: VecDeque<(ConnectionId, usize)>,
+    /// Connections that have left the line and are about to run.
+    admitted: Vec<(ConnectionId, usize)>,
+}
+
+impl Multis {
+    /// Whether the connection may pass on a `multi` of `len` bytes now. If not, it pauses and joins the line.
+    pub(super) fn enter(&mut self, connection: &mut Connection, len: usize, in_flight: usize) -> bool {
+        if connection.stage != Stage::Open {
+            return true;
+        }
+        let is_small = len < SMALL_BYTES && connection.queue().is_empty();
+        let may_start = self.start_or_join(connection.id, len, is_small, in_flight);
+        connection.waits_for_room = !may_start;
+        may_start
+    }
+
+    fn start_or_join(&mut self, id: ConnectionId, len: usize, is_small: bool, in_flight: usize) -> bool {
+        if let Some(at) = self.admitted.iter().position(|(admitted, _)| *admitted == id) {
+            self.admitted.swap_remove(at);
+            return true;
+        }
+        let may_start = is_small || self.line.is_empty() && self.has_room(in_flight);
+        if !may_start {
+            self.line.push_back((id, len));
+        }
+        may_start
+    }
+
+    fn has_room(&self, in_flight: usize) -> bool {
+        in_flight + self.admitted.iter().map(|(_, len)| len).sum::<usize>() < IN_FLIGHT_MAX
+    }
+
+    /// Removes the first connection from the line, if there is room for its request.
+    fn next(&mut self, in_flight: usize) -> Option<(ConnectionId, usize)> {
+        if self.has_room(in_flight) { self.line.pop_front() } else { None }
+    }
+}
+
+impl State {
+    /// Releases the room of multis whose connections were closed. It is kept until the next batch or tick, because the
+    /// replica still handles them. Otherwise clients could bypass the line by disconnecting.
+    pub(super) fn release_abandoned_multis(&mut self) {
+        self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
+    }
+
+    /// Resumes the connections whose turn has come.
+    pub(super) fn admit_multis(&mut self) {
+        let Self { multis, connections, load, .. } = self;
+        if multis.line.is_empty() && multis.admitted.is_empty() {
+            return;
+        }
+        // A connection that cannot run loses its turn. Otherwise a client that does not read could block the line.
+        let can_run = |own: &Connection| own.stage == Stage::Open && !own.is_paused();
+        multis.admitted.retain(|(id, _)| connections.get_mut(id.slot).is_some_and(|own| own.id == *id && can_run(own)));
+        while let Some((id, len)) = multis.next(load.multi_bytes.get()) {
+            if let Some(connection) = connections.get_mut(id.slot).filter(|own| own.id == id) {
+                connection.waits_for_room = false;
+                if can_run(connection) {
+                    multis.admitted.push((id, len));
+                }
+                connection.resume();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_multis_start_one_at_a_time_in_order() {
+        const LARGE: usize = 1 << 20;
+        let [a, b, c, d] = [0, 1, 2, 3].map(|slot| ConnectionId { shard: 0, slot, generation: 1 });
+        let mut multis = Multis::default();
+        assert!(multis.start_or_join(a, LARGE, false, 0));
+        assert!(!multis.start_or_join(b, LARGE, false, LARGE) && !multis.start_or_join(c, LARGE, false, LARGE));
+        assert!(multis.start_or_join(d, 100, true, LARGE), "a small one passes");
+        assert_eq!(multis.next(LARGE), None);
+        assert!(!multis.start_or_join(a, LARGE, false, 0), "nobody overtakes the line");
+        for id in [b, c, a] {
+            assert_eq!(multis.next(0), Some((id, LARGE)));
+            multis.admitted.push((id, LARGE));
+            assert_eq!(multis.next(0), None, "the room is reserved");
+            assert!(multis.start_or_join(id, LARGE, false, 0));
+        }
+        assert!(multis.start_or_join(a, 10_000, false, IN_FLIGHT_MAX - 1));
+    }
+}

@@ -1,0 +1,57 @@
+//! Limits the memory of all watches. Beyond the limit, the connection with the most watches is closed.
+//!
+//! Rejecting new watches instead would let one client that fills the budget make the requests of all others fail.
+
+use std::sync::atomic::Ordering;
+
+use super::connection::Stage;
+use super::{Shard, State};
+
+/// Watches may occupy this multiple of the limit for unsent responses, which makes a quarter of the memory.
+const HELD_MULTIPLE: usize = 2;
+
+impl Shard {
+    /// Closes connections if this shard's watches exceed its share, and those of all shards exceed the limit.
+    #[inline]
+    pub(super) fn limit_watches(&self, state: &mut State) {
+        let share = self.options.held_bytes_max.saturating_mul(HELD_MULTIPLE);
+        if state.watches.bytes() > share {
+            self.report_watch_bytes(state);
+            let shards = &self.shared.watch_bytes;
+            let all: usize = shards.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+            let excess = all.saturating_sub(share.saturating_mul(shards.len()));
+            state.shed_watchers(excess.min(state.watches.bytes() - share));
+        }
+    }
+
+    /// Tells the other shards how much of the budget this one uses.
+    pub(super) fn report_watch_bytes(&self, state: &State) {
+        self.shared.watch_bytes[usize::from(self.number)].store(state.watches.bytes(), Ordering::Relaxed);
+    }
+}
+
+impl State {
+    /// Closes the connections with the most watches until the closing ones hold `excess` bytes.
+    #[cold]
+    fn shed_watchers(&mut self, excess: usize) {
+        if excess == 0 {
+            return;
+        }
+        let held = |slot| self.watches.bytes_of(Self::watcher(slot));
+        // The watches of a closing connection are removed gradually.
+        let closing = self.connections.iter().filter(|(_, connection)| connection.stage == Stage::Ending);
+        let mut freed: usize = closing.map(|(slot, _)| held(slot)).sum();
+        while freed < excess {
+            let staying = self.connections.iter_mut().filter(|(_, connection)| connection.stage != Stage::Ending);
+            let largest = staying.map(|(slot, connection)| (held(slot), connection)).max_by_key(|(bytes, _)| *bytes);
+            let Some((bytes @ 1.., connection)) = largest else { return };
+            tracing::warn!(
+                target: "client",
+                peer = %connection.peer, session = %connection.session, bytes,
+                "watches use too much memory, closing the connection with the most"
+            );
+            connection.give_up();
+            freed += bytes;
+        }
+    }
+}
