@@ -8,17 +8,13 @@
 //! change.
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
 
-use crate::ids::{SessionId, Zxid};
-use crate::quorum::Membership;
-use crate::storage::log::BatchBuilder;
+use crate::ids::SessionId;
 use crate::time::Instant;
 use crate::tree::{Change, Version};
 use crate::wire::connect::Password;
 
-use super::message::ConnectionId;
+use super::connection_id::ConnectionId;
 
 /// A durable batch, shared by all shards.
 pub struct Published {
@@ -79,91 +75,4 @@ pub enum ReplyKind {
     /// Close the connection after its earlier responses: the session has ended, the client is ahead of the server, or
     /// the log has no space for a new session.
     Close,
-}
-
-/// The batch that accepts new writes.
-#[derive(Default)]
-pub(super) struct OpenBatch {
-    /// Log records in their on-disk format.
-    pub(super) log: BatchBuilder,
-    /// The last record's zxid.
-    pub(super) last: Option<Zxid>,
-    /// How many records there are.
-    pub(super) records: u64,
-    /// Segments that are closed.
-    pub(super) closed: Vec<Segment>,
-    /// The open segment (this field and the next three).
-    pub(super) changes: Vec<Change>,
-    pub(super) frames: Vec<u8>,
-    pub(super) replies: Vec<Vec<Reply>>,
-    pub(super) replies_len: usize,
-    /// Whether the open segment has records.
-    pub(super) segment_has_records: bool,
-    /// On a leader: a concatenated copy of the records, for the learners. Empty otherwise.
-    pub(super) proposals: Vec<u8>,
-    /// Their zxids, and where each ends.
-    pub(super) proposal_ends: Vec<(Zxid, usize)>,
-    /// The configuration that its last record proposes, if it does.
-    pub(super) reconfiguration: Option<Arc<Membership>>,
-    /// Number of `sync` requests that wait for a quorum to confirm the leader.
-    pub(super) unconfirmed_syncs: u32,
-    /// Whether it answers a reconfiguration that this server has yet to save.
-    pub(super) awaits_configuration: bool,
-    /// When its requests were handed over by the shards.
-    pub(super) handed: Moments,
-    /// When its records were made.
-    pub(super) made: Moments,
-}
-
-/// Run-length encoded timestamps. There are few distinct ones, because the clock is read once per turn.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Moments(Vec<(Instant, u64)>);
-
-impl Moments {
-    pub(super) fn note(&mut self, at: Instant) {
-        match self.0.last_mut() {
-            Some((last, count)) if *last == at => *count += 1,
-            _ => self.0.push((at, 1)),
-        }
-    }
-
-    /// The age of each timestamp at `now`, with its count.
-    pub(super) fn ages(&self, now: Instant) -> impl Iterator<Item = (Duration, u64)> {
-        self.0.iter().map(move |(at, count)| (now.since(*at), *count))
-    }
-
-    pub(super) fn count(&self) -> u64 {
-        self.0.iter().map(|(_, count)| count).sum()
-    }
-}
-
-impl OpenBatch {
-    pub(super) fn new(shards: usize) -> Self {
-        Self { replies: vec![Vec::new(); shards], ..Self::default() }
-    }
-
-    /// Whether the batch has neither records nor responses.
-    pub(super) fn is_empty(&self) -> bool {
-        !self.segment_has_records && self.last.is_none() && self.closed.is_empty() && self.replies_len == 0
-    }
-
-    /// Queues a response until this batch is published.
-    pub(super) fn reply(&mut self, connection: ConnectionId, kind: ReplyKind) {
-        let changes_before = self.changes.len();
-        self.replies[usize::from(connection.shard)].push(Reply { connection, changes_before, kind });
-        self.replies_len += 1;
-    }
-
-    /// Closes the open segment. `version` must include all its writes.
-    pub(super) fn end_segment(&mut self, version: Version) {
-        let shards = self.replies.len();
-        self.closed.push(Segment {
-            version,
-            changes: std::mem::take(&mut self.changes),
-            replies: std::mem::replace(&mut self.replies, vec![Vec::new(); shards]),
-            frames: std::mem::take(&mut self.frames),
-        });
-        self.replies_len = 0;
-        self.segment_has_records = false;
-    }
 }

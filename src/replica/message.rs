@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::{Milestones, Namespaces, Stages, Tally};
-use crate::session::Owner;
 use crate::time::Instant;
 use crate::tree::Version;
 use crate::wire::acl::Id;
@@ -16,43 +15,7 @@ use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
 
 use super::batch::Published;
-
-/// Identifies a connection by shard, slot and generation. The generation keeps responses for a closed connection from
-/// reaching the slot's next user. The id is packed into a session's [`Owner`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct ConnectionId {
-    /// The shard's number.
-    pub shard: u8,
-    /// The slot within the shard.
-    pub slot: u32,
-    /// Counts the uses of the slot, starting at 1 and wrapping at 24 bits.
-    pub generation: u32,
-}
-
-impl ConnectionId {
-    /// Bits of the generation.
-    const GENERATION_BITS: u32 = 24;
-
-    /// The generation after `generation`; never 0, so that no packed id is 0.
-    pub const fn next_generation(generation: u32) -> u32 {
-        let next = (generation + 1) & ((1 << Self::GENERATION_BITS) - 1);
-        if next == 0 { 1 } else { next }
-    }
-
-    /// Packs the id for the session table.
-    pub const fn owner(self) -> Owner {
-        Owner(((self.shard as u64) << 56) | ((self.generation as u64) << 32) | self.slot as u64)
-    }
-
-    /// Unpacks an id from the session table.
-    pub const fn of(owner: Owner) -> Self {
-        Self {
-            shard: (owner.0 >> 56) as u8,
-            slot: owner.0 as u32,
-            generation: ((owner.0 >> 32) as u32) & ((1 << Self::GENERATION_BITS) - 1),
-        }
-    }
-}
+pub use super::connection_id::ConnectionId;
 
 /// A shard's messages since its previous batch.
 #[derive(Debug, Default)]
@@ -90,13 +53,6 @@ pub enum ShardItem {
     Ask(Ask),
     /// This shard's part of the answer to a question.
     Told(Ask, Part),
-}
-
-impl ShardItem {
-    /// Whether the item is ordered with its connection's other requests, and so may have to wait for the log.
-    pub fn is_logged_in_order(&self) -> bool {
-        matches!(self, Self::Connect(_) | Self::Write(_))
-    }
 }
 
 /// The handshake of a connection.
@@ -383,22 +339,4 @@ pub struct SessionReport {
     pub timeout_ms: i32,
     /// Milliseconds until the session expires unless it is touched.
     pub expires_in_ms: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_pack_into_owners_and_back() {
-        for connection in [
-            ConnectionId { shard: 0, slot: 0, generation: 1 },
-            ConnectionId { shard: 255, slot: u32::MAX, generation: (1 << 24) - 1 },
-            ConnectionId { shard: 3, slot: 70_000, generation: 9 },
-        ] {
-            assert_eq!(ConnectionId::of(connection.owner()), connection);
-            assert_ne!(connection.owner().0, 0);
-        }
-        assert_eq!(ConnectionId::next_generation((1 << 24) - 1), 1);
-    }
 }

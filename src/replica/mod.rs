@@ -15,13 +15,35 @@
 //!
 //! **Group commit.** A standalone server has one batch in flight, and collects new writes in the next. That batch
 //! starts when the first is durable, or slightly later if the clients just answered are likely to write again
-//! (`node/gather.rs`). A leader has several batches in flight, because reaching a quorum takes longer.
+//! (`standalone/gather.rs`). A leader has several batches in flight, because reaching a quorum takes longer.
+//!
+//! # Structure
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `node` | [`Replica`]: passes each event to a standalone server or a member. |
+//! | `standalone` | A server without an ensemble. It commits what its own log has synced. |
+//! | `member` | An ensemble member and its roles: looking, leading and following. |
+//! | `primary` | Turns requests into transactions. A standalone server and a leader share this code. |
+//! | `core` | What every server has: pipeline, open batch, commit queue, log space and snapshots. |
+//!
+//! Each module uses only those further down, and `standalone` and `member` do not know each other. State has private
+//! fields, which only the file that defines them touches.
 
 pub mod batch;
+mod connection_id;
+mod core;
 pub mod event;
+mod member;
+mod memory;
 pub mod message;
 mod node;
-mod snapshots;
+mod primary;
+mod queries;
+mod standalone;
 
+pub use self::core::LOG_ROOM_BESIDES_BYTES;
+pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
-pub use node::{EnsembleOptions, Epochs, LOG_ROOM_BESIDES_BYTES, Replica};
+pub use member::EnsembleOptions;
+pub use node::Replica;

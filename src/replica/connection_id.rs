@@ -1,0 +1,58 @@
+//! The id by which the replica addresses a client connection.
+
+use crate::session::Owner;
+
+/// Identifies a connection by shard, slot and generation. The generation keeps responses for a closed connection from
+/// reaching the slot's next user. The id is packed into a session's [`Owner`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ConnectionId {
+    /// The shard's number.
+    pub shard: u8,
+    /// The slot within the shard.
+    pub slot: u32,
+    /// Counts the uses of the slot, starting at 1 and wrapping at 24 bits.
+    pub generation: u32,
+}
+
+impl ConnectionId {
+    /// Bits of the generation.
+    const GENERATION_BITS: u32 = 24;
+
+    /// The generation after `generation`; never 0, so that no packed id is 0.
+    pub const fn next_generation(generation: u32) -> u32 {
+        let next = (generation + 1) & ((1 << Self::GENERATION_BITS) - 1);
+        if next == 0 { 1 } else { next }
+    }
+
+    /// Packs the id for the session table.
+    pub const fn owner(self) -> Owner {
+        Owner(((self.shard as u64) << 56) | ((self.generation as u64) << 32) | self.slot as u64)
+    }
+
+    /// Unpacks an id from the session table.
+    pub const fn of(owner: Owner) -> Self {
+        Self {
+            shard: (owner.0 >> 56) as u8,
+            slot: owner.0 as u32,
+            generation: ((owner.0 >> 32) as u32) & ((1 << Self::GENERATION_BITS) - 1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_pack_into_owners_and_back() {
+        for connection in [
+            ConnectionId { shard: 0, slot: 0, generation: 1 },
+            ConnectionId { shard: 255, slot: u32::MAX, generation: (1 << 24) - 1 },
+            ConnectionId { shard: 3, slot: 70_000, generation: 9 },
+        ] {
+            assert_eq!(ConnectionId::of(connection.owner()), connection);
+            assert_ne!(connection.owner().0, 0);
+        }
+        assert_eq!(ConnectionId::next_generation((1 << 24) - 1), 1);
+    }
+}

@@ -1,0 +1,100 @@
+//! What every role does for the sessions and connections of its own clients.
+
+use super::state::Core;
+use crate::ids::{SessionId, Zxid};
+use crate::pipeline::{Created, Reopened};
+use crate::replica::batch::ReplyKind;
+use crate::replica::message::{Connect, ConnectionId, ToShard};
+use crate::session::{Owner, SessionError};
+use crate::time::Instant;
+
+/// Closes the connection if its client has seen a later zxid, and so would read older state here. Returns whether it
+/// did. `epoch_start` is the first zxid of the epoch being served: this server has every earlier write that a client can
+/// have seen.
+pub(crate) fn close_if_ahead(core: &mut Core, connect: &Connect, epoch_start: Zxid) -> bool {
+    let is_ahead = connect.last_zxid_seen > core.published().zxid().max(epoch_start);
+    if is_ahead {
+        core.reply(connect.connection, ReplyKind::Close);
+    }
+    is_ahead
+}
+
+/// Opens a session that only this server knows.
+pub(crate) fn open_local_session(core: &mut Core, connect: &Connect) {
+    let now = core.now().instant;
+    let created = core.pipeline_mut().create_local_session(now, connect.timeout_ms, connect.connection.owner());
+    reply_created(core, connect.connection, &created);
+}
+
+pub(crate) fn reply_created(core: &mut Core, connection: ConnectionId, created: &Created) {
+    let Created { session, timeout_ms, password, .. } = *created;
+    core.reply(connection, ReplyKind::Opened { session, timeout_ms, password });
+}
+
+/// Tells a client whether its session was resumed, and closes the session's previous connection on this server.
+pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session: SessionId, reopened: Reopened) {
+    match reopened {
+        Reopened::Refused => core.reply(connection, ReplyKind::Refused),
+        Reopened::Ok { timeout_ms, previous_owner } => {
+            if let Some(previous) = previous_owner.and_then(local_connection) {
+                core.turn_away(previous);
+            }
+            // The password may have changed since the client received it.
+            let password = core.pipeline().password_of(session);
+            core.reply(connection, ReplyKind::Opened { session, timeout_ms, password });
+        }
+    }
+}
+
+/// Touches the session. Closes the connection if the session has ended or moved, because the client believes that it
+/// still has its ephemerals. `stays_open` can keep the connection of an ended session open.
+pub(crate) fn touch(
+    core: &mut Core,
+    connection: ConnectionId,
+    session: SessionId,
+    at: Instant,
+    stays_open: impl Fn() -> bool,
+) {
+    match core.pipeline_mut().touch(session, connection.owner(), at) {
+        Err(SessionError::Moved) => tell_moved(core, connection),
+        Err(SessionError::Unknown | SessionError::Closing) if !stays_open() => core.reply(connection, ReplyKind::Close),
+        _ => {}
+    }
+}
+
+/// Tells the shard that this connection's session has moved to another server.
+pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
+    core.tell_shard(connection.shard, ToShard::Left(connection));
+}
+
+/// Closes an ended session's connection after its pending responses. A learner closes its own connections when it
+/// applies the transaction. Skips `answered`, which already has its last response.
+pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
+    let Some(owner) = owner else { return };
+    core.meter_mut().count_ended_session();
+    if let Some(connection) = local_connection(owner).filter(|connection| Some(*connection) != answered) {
+        core.reply(connection, ReplyKind::Close);
+    }
+}
+
+/// Ends the local sessions that have timed out.
+pub(crate) fn expire_local_sessions(core: &mut Core) {
+    let now = core.now().instant;
+    for (session, owner) in core.pipeline_mut().expire_local(now) {
+        tracing::info!(target: "client", %session, "local session expired");
+        core.meter_mut().count_expired_session();
+        close_ended(core, owner, None);
+    }
+}
+
+/// The session key was withdrawn: closes the connections here whose clients received passwords derived from it.
+pub(crate) fn close_users_of_key(core: &mut Core) {
+    for connection in core.pipeline().owners_by_key().into_iter().filter_map(local_connection) {
+        core.reply(connection, ReplyKind::Close);
+    }
+}
+
+/// The owner's connection, unless the owner is a learner.
+fn local_connection(owner: Owner) -> Option<ConnectionId> {
+    owner.as_learner().is_none().then(|| ConnectionId::of(owner))
+}

@@ -1,0 +1,178 @@
+//! The batches that are launched but not yet published, and the version that clients see.
+
+use std::collections::VecDeque;
+
+use super::meter::Meter;
+use super::moments::Moments;
+use super::open_batch::Sealed;
+use super::snapshots::{SessionList, Snapshots};
+use crate::ids::Zxid;
+use crate::replica::batch::Segment;
+use crate::time::Instant;
+use crate::tree::Version;
+
+/// A batch that is launched but not yet published.
+struct InFlight {
+    /// The batch's last zxid. `None` once it is committed, or if it has no records and only keeps responses in order.
+    uncommitted: Option<Zxid>,
+    /// Never empty.
+    segments: Vec<Segment>,
+    /// Number of `sync` requests that wait for a quorum to confirm the leader.
+    unconfirmed_syncs: u32,
+    /// The answer to a reconfiguration is in it, and the configuration is not saved yet.
+    awaits_configuration: bool,
+    /// The sessions at its last version, if that version is to become a snapshot.
+    snapshot_sessions: Option<SessionList>,
+    launched: Instant,
+    /// When its records were made.
+    made: Moments,
+}
+
+impl InFlight {
+    const fn is_committed(&self) -> bool {
+        self.uncommitted.is_none()
+    }
+
+    const fn is_ready(&self) -> bool {
+        self.is_committed() && self.unconfirmed_syncs == 0 && !self.awaits_configuration
+    }
+
+    fn version(&self) -> &Version {
+        &self.segments.last().expect("every batch has a segment").version
+    }
+}
+
+/// Publishes batches in launch order, whatever each one waits for.
+pub(crate) struct CommitQueue {
+    batches: VecDeque<InFlight>,
+    /// The newest version that clients may know of.
+    published: Version,
+}
+
+impl CommitQueue {
+    pub(super) const fn new(published: Version) -> Self {
+        Self { batches: VecDeque::new(), published }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.batches.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    pub(super) const fn published(&self) -> &Version {
+        &self.published
+    }
+
+    /// Replaces the published version when a role starts or the state is replaced.
+    pub(super) fn set_published(&mut self, version: Version) {
+        self.published = version;
+    }
+
+    /// The version of the newest batch, or the published one.
+    pub(super) fn newest_version(&self) -> &Version {
+        self.batches.back().map_or(&self.published, InFlight::version)
+    }
+
+    /// The version of the newest batch that has no record after `through`.
+    pub(crate) fn version_through(&self, through: Zxid) -> Option<&Version> {
+        let covered = self.batches.iter().take_while(|batch| batch.uncommitted.is_none_or(|last| last <= through));
+        covered.last().map(InFlight::version)
+    }
+
+    /// Queues a batch that is launched now.
+    pub(super) fn push(
+        &mut self,
+        now: Instant,
+        batch: Sealed,
+        awaits_configuration: bool,
+        snapshot_sessions: Option<SessionList>,
+    ) {
+        self.batches.push_back(InFlight {
+            uncommitted: batch.last,
+            segments: batch.segments,
+            unconfirmed_syncs: batch.unconfirmed_syncs,
+            awaits_configuration,
+            snapshot_sessions,
+            launched: now,
+            made: batch.made,
+        });
+    }
+
+    /// Marks the batches up to `through` as committed. Tells `each` when a batch's records were made and launched.
+    pub(super) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&Moments, Instant)) {
+        for batch in &mut self.batches {
+            match batch.uncommitted {
+                None => {}
+                Some(last) if last <= through => {
+                    batch.uncommitted = None;
+                    each(&batch.made, batch.launched);
+                }
+                Some(_) => break,
+            }
+        }
+    }
+
+    /// Confirms the oldest `sync`. Returns false if none waits here.
+    pub(super) fn confirm_sync(&mut self) -> bool {
+        let Some(oldest) = self.batches.iter_mut().find(|batch| batch.unconfirmed_syncs > 0) else { return false };
+        oldest.unconfirmed_syncs -= 1;
+        true
+    }
+
+    /// Whether a committed batch waits for a configuration to be saved.
+    pub(crate) fn is_held_by_configuration(&self) -> bool {
+        self.batches.iter().any(|batch| batch.awaits_configuration && batch.is_committed())
+    }
+
+    /// Ends that wait. Returns whether a batch was waiting.
+    pub(super) fn release_configuration(&mut self) -> bool {
+        let mut was_held = false;
+        for batch in self.batches.iter_mut().filter(|batch| batch.is_committed()) {
+            was_held |= std::mem::take(&mut batch.awaits_configuration);
+        }
+        was_held
+    }
+
+    /// Removes batches in order, up to the first that is not ready, and advances the published version. Returns their
+    /// segments.
+    pub(super) fn take_ready(&mut self, now: Instant, snapshots: &mut Snapshots, meter: &mut Meter) -> Vec<Segment> {
+        let mut segments = Vec::new();
+        while let Some(batch) = self.batches.pop_front_if(|batch| batch.is_ready()) {
+            let newest = batch.version();
+            assert!(newest.zxid() >= self.published.zxid(), "a published version is never older than the one before");
+            self.published = newest.clone();
+            if let Some(sessions) = batch.snapshot_sessions {
+                snapshots.await_log(self.published.clone(), sessions);
+            }
+            meter.record_applied(now, &batch.made);
+            if segments.is_empty() {
+                segments = batch.segments;
+            } else {
+                segments.extend(batch.segments);
+            }
+        }
+        segments
+    }
+
+    /// Whether a snapshot waits for one of the batches.
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.batches.iter().any(|batch| batch.snapshot_sessions.is_some())
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.batches.clear();
+    }
+
+    pub(crate) fn segment_count(&self) -> u64 {
+        self.batches.iter().map(|batch| batch.segments.len() as u64).sum()
+    }
+
+    /// Changes of znodes that this server has launched and not committed.
+    pub(crate) fn uncommitted_changes(&self) -> u64 {
+        let uncommitted = self.batches.iter().filter(|batch| !batch.is_committed());
+        uncommitted.flat_map(|batch| &batch.segments).map(|segment| segment.changes.len() as u64).sum()
+    }
+}

@@ -1,0 +1,75 @@
+//! Accounts for log space. The log guarantees space in advance, so an append never fails for lack of it.
+
+/// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
+pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
+
+/// Space that the log must offer in addition to its longest record, whatever its segment size. Otherwise that record,
+/// and all after it, could wait forever.
+pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
+
+/// The space that the log guarantees and the space used, both as total batch cost since the start.
+#[derive(Debug, Default)]
+pub(crate) struct LogRoom {
+    admit_through: u64,
+    given: u64,
+    is_disk_full: bool,
+    is_exhausted: bool,
+}
+
+impl LogRoom {
+    /// Whether the log guarantees space for `cost` more bytes.
+    pub(crate) const fn fits(&self, cost: u64) -> bool {
+        self.given + cost <= self.admit_through
+    }
+
+    /// The total cost of the batches given to the log.
+    pub(crate) const fn given(&self) -> u64 {
+        self.given
+    }
+
+    /// Whether the log currently cannot grow beyond the space that it has guaranteed.
+    pub(crate) const fn is_disk_full(&self) -> bool {
+        self.is_disk_full
+    }
+
+    /// Whether writes are being refused for lack of space. This lasts until the log can grow again.
+    pub(crate) const fn is_exhausted(&self) -> bool {
+        self.is_exhausted
+    }
+
+    pub(super) const fn consume(&mut self, cost: u64) {
+        self.given += cost;
+    }
+
+    /// Takes the log's report of its space.
+    pub(crate) fn update(&mut self, admit_through: u64, is_disk_full: bool) {
+        if is_disk_full && !self.is_disk_full {
+            let bytes_left = admit_through.saturating_sub(self.given);
+            tracing::warn!(
+                target: "storage",
+                bytes_left, "no disk space for another log segment, using the remaining space in the log"
+            );
+        }
+        self.admit_through = admit_through;
+        self.is_disk_full = is_disk_full;
+        if !is_disk_full && std::mem::take(&mut self.is_exhausted) {
+            tracing::warn!(target: "storage", "disk space is available again: writes are accepted");
+        }
+    }
+
+    /// Records that the disk is full and that this write, or the next, does not fit.
+    pub(crate) fn mark_exhausted(&mut self) {
+        if !std::mem::replace(&mut self.is_exhausted, true) {
+            tracing::error!(
+                target: "storage",
+                "the disk is full: writes are refused until space is freed, reads continue"
+            );
+        }
+    }
+
+    /// Resets the totals, because the log restarts its own after a truncation or a snapshot installation.
+    pub(crate) const fn restart(&mut self) {
+        self.given = 0;
+        self.admit_through = 0;
+    }
+}

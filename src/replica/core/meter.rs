@@ -1,0 +1,148 @@
+//! Counters and latency measurements for requests and transactions. [`crate::latency`] defines the stages.
+
+use std::time::Duration;
+
+use super::moments::Moments;
+use super::open_batch::Sealed;
+use crate::latency::{Milestone, Stage};
+use crate::replica::message::{QueueReport, ReplicaReport, WorkDone};
+use crate::time::{Instant, WallTime};
+
+/// How a learner is synchronized.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SyncKind {
+    /// By DIFF or TRUNC.
+    Diff,
+    Snapshot,
+}
+
+/// Collects the replica's statistics. No decision depends on them.
+#[derive(Default)]
+pub(crate) struct Meter {
+    stats: ReplicaReport,
+    /// On a learner: requests taken from the shards in this turn.
+    forwarded: u64,
+}
+
+impl Meter {
+    /// The statistics so far. Figures that describe the present state are left empty.
+    pub(crate) fn report(&self) -> ReplicaReport {
+        self.stats.clone()
+    }
+
+    pub(crate) const fn work_done(&self, commits: u64) -> WorkDone {
+        WorkDone { transactions: self.stats.txn_count, ended_sessions: self.stats.ended_count, commits }
+    }
+
+    /// Resets all measurements (`srst`).
+    pub(crate) fn reset(&mut self) {
+        self.stats.proposal_size = [0; 3];
+        self.stats.stages.reset();
+        self.stats.milestones.reset();
+        self.stats.queues = QueueReport::default();
+    }
+
+    /// Resets the figures that describe one term as leader.
+    pub(crate) const fn begin_term(&mut self) {
+        self.stats.proposal_size = [0; 3];
+        self.stats.reconfigurations = 0;
+    }
+
+    /// Counts a transaction that this server created, with a record of `len` bytes.
+    pub(super) fn count_created(&mut self, len: u64) {
+        self.stats.txn_count += 1;
+        let [last, min, max] = &mut self.stats.proposal_size;
+        *last = len;
+        *min = if *min == 0 { len } else { len.min(*min) };
+        *max = len.max(*max);
+    }
+
+    /// Counts a transaction that the leader created at `made`, and that this learner has applied.
+    pub(crate) fn count_followed(&mut self, now: WallTime, made: WallTime) {
+        self.stats.txn_count += 1;
+        self.record_remote(Milestone::CommitHeard, now, made, 1);
+        self.record_remote(Milestone::Applied, now, made, 1);
+    }
+
+    pub(super) const fn count_batch(&mut self) {
+        self.stats.batch_count += 1;
+    }
+
+    pub(super) const fn count_snapshot(&mut self) {
+        self.stats.snapshot_count += 1;
+    }
+
+    pub(crate) const fn count_expired_session(&mut self) {
+        self.stats.expired_count += 1;
+    }
+
+    pub(super) const fn count_ended_session(&mut self) {
+        self.stats.ended_count += 1;
+    }
+
+    pub(crate) const fn count_reconfiguration(&mut self) {
+        self.stats.reconfigurations += 1;
+    }
+
+    /// Records that a learner takes a request that a shard handed over at `handed`.
+    pub(crate) fn record_forwarded(&mut self, now: Instant, handed: Instant) {
+        self.forwarded += 1;
+        self.stats.stages.record_n(Stage::Queue, now.since(handed), 1);
+    }
+
+    /// Records how many requests a learner passed on in this turn.
+    pub(crate) fn end_turn(&mut self) {
+        if self.forwarded > 0 {
+            self.stats.queues.forwarded.record(std::mem::take(&mut self.forwarded));
+        }
+    }
+
+    /// Records that the leader has committed a request that this learner forwarded at `sent`.
+    pub(crate) fn record_round_trip(&mut self, now: Instant, sent: Instant) {
+        self.stats.stages.record_n(Stage::Quorum, now.since(sent), 1);
+    }
+
+    /// Records the queue time of a batch's requests when it is launched.
+    pub(super) fn record_launched(&mut self, now: Instant, batch: &Sealed) {
+        for (age, count) in batch.handed.ages(now) {
+            self.stats.stages.record_n(Stage::Queue, age, count);
+        }
+        if batch.records > 0 {
+            self.stats.queues.batched.record(batch.records);
+            self.stats.queues.changes += batch.segments.iter().map(|segment| segment.changes.len() as u64).sum::<u64>();
+        }
+    }
+
+    /// Records that a quorum has acknowledged a batch.
+    pub(crate) fn record_committed(&mut self, now: Instant, made: &Moments, launched: Instant) {
+        self.stats.stages.record_n(Stage::Quorum, now.since(launched), made.count());
+        self.record_local(Milestone::Committed, now, made);
+    }
+
+    /// Records that a locally created batch is published.
+    pub(super) fn record_applied(&mut self, now: Instant, made: &Moments) {
+        self.record_local(Milestone::Applied, now, made);
+    }
+
+    /// Records a milestone of transactions that this server created.
+    pub(crate) fn record_local(&mut self, milestone: Milestone, now: Instant, made: &Moments) {
+        for (age, count) in made.ages(now) {
+            self.stats.milestones.record_n(milestone, age, count);
+        }
+    }
+
+    /// Records a milestone of `count` transactions that the leader created at `made`.
+    pub(crate) fn record_remote(&mut self, milestone: Milestone, now: WallTime, made: WallTime, count: u64) {
+        // The clocks of servers may differ, so a negative age counts as zero.
+        let age = Duration::from_millis(u64::try_from(now.0.saturating_sub(made.0)).unwrap_or(0));
+        self.stats.milestones.record_n(milestone, age, count);
+    }
+
+    /// Records how many synchronizations of this kind are in progress.
+    pub(crate) fn record_syncing(&mut self, kind: SyncKind, count: u64) {
+        match kind {
+            SyncKind::Diff => self.stats.queues.diffs.record(count),
+            SyncKind::Snapshot => self.stats.queues.snapshots.record(count),
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The times at which the requests or records of a batch arrived, for latency measurements.
+
+use std::time::Duration;
+
+use crate::time::Instant;
+
+/// Run-length encoded timestamps. There are few distinct ones, because the clock is read once per turn.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Moments(Vec<(Instant, u64)>);
+
+impl Moments {
+    pub(super) fn note(&mut self, at: Instant) {
+        match self.0.last_mut() {
+            Some((last, count)) if *last == at => *count += 1,
+            _ => self.0.push((at, 1)),
+        }
+    }
+
+    /// The age of each timestamp at `now`, with its count.
+    pub(super) fn ages(&self, now: Instant) -> impl Iterator<Item = (Duration, u64)> {
+        self.0.iter().map(move |(at, count)| (now.since(*at), *count))
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.0.iter().map(|(_, count)| count).sum()
+    }
+}

@@ -1,0 +1,239 @@
+//! The batch that accepts new writes. [`crate::replica::batch`] explains batches and segments.
+
+use std::ops::Range;
+
+use super::moments::Moments;
+use crate::ids::Zxid;
+use crate::pipeline::Sink;
+use crate::replica::batch::{Reply, ReplyKind, Segment};
+use crate::replica::message::ConnectionId;
+use crate::storage::log::format::{RECORD_HEADER_LEN, batch_cost};
+use crate::storage::log::{Batch, BatchBuilder};
+use crate::time::Instant;
+use crate::tree::{Change, Version};
+
+/// A batch of this many log bytes is launched even if another is in flight.
+pub(crate) const BATCH_COST_MAX: u64 = 4 << 20;
+
+/// Collects records, changes and responses until they are launched together.
+pub(crate) struct OpenBatch {
+    contents: Contents,
+    segment: OpenSegment,
+    /// Scratch buffer for the record that the pipeline is producing. Empty between records.
+    record: Vec<u8>,
+    /// The number of the open segment. Numbers continue across batches.
+    segment_number: u64,
+    /// By shard and slot: the number of the segment that holds the connection's newest write.
+    last_segment: Vec<Vec<u64>>,
+}
+
+/// Everything in the batch except its open segment.
+#[derive(Default)]
+struct Contents {
+    /// Log records in their on-disk format.
+    log: BatchBuilder,
+    last: Option<Zxid>,
+    records: u64,
+    closed: Vec<Segment>,
+    unconfirmed_syncs: u32,
+    handed: Moments,
+    made: Moments,
+}
+
+struct OpenSegment {
+    changes: Vec<Change>,
+    frames: Vec<u8>,
+    replies: Vec<Vec<Reply>>,
+    has_replies: bool,
+    /// Whether a transaction was applied, so that the segment needs a new tree version.
+    has_transactions: bool,
+}
+
+/// A batch that accepts no more writes, without its log records.
+pub(super) struct Sealed {
+    /// The last record's zxid.
+    pub(super) last: Option<Zxid>,
+    pub(super) records: u64,
+    pub(super) segments: Vec<Segment>,
+    /// Number of `sync` requests that wait for a quorum to confirm the leader.
+    pub(super) unconfirmed_syncs: u32,
+    /// When its requests were handed over by the shards.
+    pub(super) handed: Moments,
+    /// When its records were made.
+    pub(super) made: Moments,
+}
+
+impl OpenSegment {
+    fn new(shards: usize) -> Self {
+        let replies = vec![Vec::new(); shards];
+        Self { changes: Vec::new(), frames: Vec::new(), replies, has_replies: false, has_transactions: false }
+    }
+}
+
+impl OpenBatch {
+    pub(super) fn new(shards: usize) -> Self {
+        Self {
+            contents: Contents::default(),
+            segment: OpenSegment::new(shards),
+            record: Vec::new(),
+            segment_number: 1,
+            last_segment: vec![Vec::new(); shards],
+        }
+    }
+
+    /// Whether the batch has neither records nor responses.
+    pub(crate) fn is_empty(&self) -> bool {
+        let Self { contents, segment, .. } = self;
+        !segment.has_transactions && !segment.has_replies && contents.last.is_none() && contents.closed.is_empty()
+    }
+
+    /// Whether the batch must be launched before it takes another record.
+    pub(crate) fn is_full(&self) -> bool {
+        self.contents.log.cost() >= BATCH_COST_MAX
+    }
+
+    /// The log space that this batch and one more record need.
+    pub(super) fn cost_with(&self, record_len: usize) -> u64 {
+        let (log, records_len) = (&self.contents.log, RECORD_HEADER_LEN + record_len);
+        // A full batch is launched first, so the record starts a new one.
+        if self.is_full() { log.cost() + batch_cost(records_len) } else { log.cost_with(records_len) }
+    }
+
+    pub(crate) const fn records(&self) -> u64 {
+        self.contents.records
+    }
+
+    /// The last record's zxid.
+    pub(crate) const fn last(&self) -> Option<Zxid> {
+        self.contents.last
+    }
+
+    /// When the records were made.
+    pub(crate) const fn made(&self) -> &Moments {
+        &self.contents.made
+    }
+
+    /// Records when a shard handed over a request that joins this batch.
+    pub(crate) fn note_handed(&mut self, at: Instant) {
+        self.contents.handed.note(at);
+    }
+
+    /// Where the pipeline puts a request's record, response and changes.
+    pub(super) const fn sink(&mut self) -> Sink<'_> {
+        Sink { log: &mut self.record, reply: &mut self.segment.frames, changes: &mut self.segment.changes }
+    }
+
+    /// The record that the pipeline has just put into the sink.
+    pub(crate) fn new_record(&self) -> &[u8] {
+        &self.record
+    }
+
+    /// Moves that record into the batch.
+    pub(super) fn add_record(&mut self, zxid: Zxid, now: Instant) {
+        self.contents.log.push(zxid, &self.record);
+        self.record.clear();
+        self.contents.last = Some(zxid);
+        self.contents.made.note(now);
+        self.contents.records += 1;
+        self.note_applied();
+    }
+
+    /// Records that a transaction was applied in the open segment.
+    pub(crate) const fn note_applied(&mut self) {
+        self.segment.has_transactions = true;
+    }
+
+    /// Holds the batch back until a quorum has confirmed the leader for one more `sync`.
+    pub(crate) const fn await_sync(&mut self) {
+        self.contents.unconfirmed_syncs += 1;
+    }
+
+    pub(super) const fn confirm_sync(&mut self) {
+        let syncs = &mut self.contents.unconfirmed_syncs;
+        *syncs = syncs.checked_sub(1).expect("a sync is confirmed that waits");
+    }
+
+    /// Queues a response until this batch is published.
+    pub(crate) fn reply(&mut self, connection: ConnectionId, kind: ReplyKind) {
+        let changes_before = self.segment.changes.len();
+        self.segment.replies[usize::from(connection.shard)].push(Reply { connection, changes_before, kind });
+        self.segment.has_replies = true;
+    }
+
+    /// Where the next response frame begins.
+    pub(crate) const fn frames_len(&self) -> usize {
+        self.segment.frames.len()
+    }
+
+    /// Lets `put` append a response frame, and returns its position.
+    pub(crate) fn put_frame(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Range<usize> {
+        let start = self.frames_len();
+        put(&mut self.segment.frames);
+        start..self.frames_len()
+    }
+
+    /// Queues the frame written since `start` as a response. With `close`, the connection is closed after it.
+    pub(crate) fn reply_with_frame(&mut self, connection: ConnectionId, start: usize, close: bool) {
+        let frame = start..self.frames_len();
+        let kind = match (close, frame.is_empty()) {
+            (true, true) => ReplyKind::Close,
+            (true, false) => ReplyKind::Last(frame),
+            (false, _) => ReplyKind::Answer(frame),
+        };
+        self.reply(connection, kind);
+    }
+
+    /// Drops the frame written since `start`, which no local client waits for.
+    pub(crate) fn discard_frame(&mut self, start: usize) {
+        self.segment.frames.truncate(start);
+    }
+
+    /// Whether the open segment holds the connection's newest write.
+    pub(super) fn segment_has_write_of(&self, connection: ConnectionId) -> bool {
+        self.last_segment[usize::from(connection.shard)].get(connection.slot as usize) == Some(&self.segment_number)
+    }
+
+    /// Remembers that the open segment holds the connection's newest write.
+    pub(super) fn note_write_of(&mut self, connection: ConnectionId) {
+        let slots = &mut self.last_segment[usize::from(connection.shard)];
+        let slot = connection.slot as usize;
+        if slots.len() <= slot {
+            slots.resize(slot + 1, 0);
+        }
+        slots[slot] = self.segment_number;
+    }
+
+    pub(super) const fn segment_has_transactions(&self) -> bool {
+        self.segment.has_transactions
+    }
+
+    /// The version of the last closed segment.
+    pub(super) fn newest_version(&self) -> Option<&Version> {
+        self.contents.closed.last().map(|segment| &segment.version)
+    }
+
+    /// Closes the open segment. `version` must include all its writes.
+    pub(super) fn end_segment(&mut self, version: Version) {
+        let OpenSegment { changes, frames, replies, .. } = self.take_segment();
+        self.contents.closed.push(Segment { version, changes, replies, frames });
+    }
+
+    fn take_segment(&mut self) -> OpenSegment {
+        self.segment_number += 1;
+        std::mem::replace(&mut self.segment, OpenSegment::new(self.last_segment.len()))
+    }
+
+    /// Closes the open segment with `version`, starts the next batch, and returns this one with its log records.
+    pub(super) fn seal(&mut self, version: Version) -> (Sealed, Option<Batch>) {
+        self.end_segment(version);
+        let Contents { log, last, records, closed, unconfirmed_syncs, handed, made } =
+            std::mem::take(&mut self.contents);
+        (Sealed { last, records, segments: closed, unconfirmed_syncs, handed, made }, log.finish())
+    }
+
+    /// Drops the contents.
+    pub(super) fn clear(&mut self) {
+        self.take_segment();
+        self.contents = Contents::default();
+    }
+}

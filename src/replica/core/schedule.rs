@@ -1,0 +1,52 @@
+//! When sessions may expire and containers are checked. These timers continue across roles.
+
+use std::time::Duration;
+
+use crate::replica::event::Options;
+use crate::time::Instant;
+
+/// The timers of periodic maintenance.
+pub(crate) struct Schedule {
+    ticked: Instant,
+    /// No session expires before this time.
+    expires_from: Instant,
+    containers_checked: Instant,
+    container_interval_ms: u64,
+    containers_per_minute_max: u32,
+}
+
+impl Schedule {
+    pub(super) const fn new(options: &Options, now: Instant) -> Self {
+        Self {
+            ticked: now,
+            expires_from: now,
+            containers_checked: now,
+            container_interval_ms: options.container_check_interval_ms,
+            containers_per_minute_max: options.containers_per_minute_max,
+        }
+    }
+
+    /// Records a timer event. `tick` is `tickTime`.
+    pub(crate) fn note_tick(&mut self, now: Instant, tick: Duration) {
+        if now.since(std::mem::replace(&mut self.ticked, now)) > tick {
+            // After a pause, delay expiry by a tick. Learners report client activity in ping responses, and the leader
+            // only now resumes pinging.
+            self.expires_from = now + tick;
+        }
+    }
+
+    pub(crate) fn allows_expiry(&self, now: Instant) -> bool {
+        now >= self.expires_from
+    }
+
+    /// Starts the next interval if a check of the containers is due. Returns how many that check may remove.
+    pub(crate) fn claim_container_check(&mut self, now: Instant) -> Option<usize> {
+        if now.since(self.containers_checked).as_millis() < u128::from(self.container_interval_ms) {
+            return None;
+        }
+        self.containers_checked = now;
+        // Scale the per-minute limit to the check interval.
+        let share = u64::from(self.containers_per_minute_max) * self.container_interval_ms / 60_000;
+        Some(usize::try_from(share.max(1)).unwrap_or(usize::MAX))
+    }
+}

@@ -1,0 +1,362 @@
+//! [`Core`] and the commit path: add records to the open batch, log the batch, and publish it to the shards.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::commit_queue::CommitQueue;
+use super::log_room::{LogRoom, SESSION_RESERVE_BYTES};
+use super::meter::Meter;
+use super::moments::Moments;
+use super::open_batch::OpenBatch;
+use super::schedule::Schedule;
+use super::snapshots::Snapshots;
+use crate::ids::Zxid;
+use crate::pipeline::{Pipeline, Sink};
+use crate::replica::batch::{Published, ReplyKind, Segment};
+use crate::replica::event::{Action, Now, Options};
+use crate::replica::message::{ConnectionId, Standing, ToShard};
+use crate::storage::log::Batch;
+use crate::time::Instant;
+use crate::tree::Version;
+
+/// The log counts as full if a record of this length does not fit outside the reserve.
+const SMALL_RECORD_LEN: usize = 4096;
+
+/// The state that every server has, and the queue of actions for the caller.
+pub(crate) struct Core {
+    shards: usize,
+    /// The time of the current event.
+    now: Now,
+    pipeline: Pipeline,
+    open: OpenBatch,
+    queue: CommitQueue,
+    room: LogRoom,
+    /// The last record that was handed to the log, and the last that is durable there.
+    log_end: Zxid,
+    log_durable: Zxid,
+    snapshots: Snapshots,
+    schedule: Schedule,
+    meter: Meter,
+    actions: VecDeque<Action>,
+}
+
+/// What the role knows about a batch that it launches.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Launch {
+    /// Whether the server creates or forwards writes. Only then does it take snapshots.
+    pub(crate) takes_writes: bool,
+    /// Whether the batch answers a reconfiguration, and so waits for [`Core::release_configuration`].
+    pub(crate) awaits_configuration: bool,
+}
+
+/// The components.
+impl Core {
+    pub(crate) fn new(options: &Options, mut pipeline: Pipeline, now: Now) -> Self {
+        assert!(options.shards > 0 && options.shards <= 256, "a server has 1 to 256 shards, not {}", options.shards);
+        let version = pipeline.cut();
+        Self {
+            shards: options.shards,
+            now,
+            pipeline,
+            open: OpenBatch::new(options.shards),
+            log_end: version.zxid(),
+            log_durable: version.zxid(),
+            queue: CommitQueue::new(version),
+            room: LogRoom::default(),
+            snapshots: Snapshots::new(options),
+            schedule: Schedule::new(options, now.instant),
+            meter: Meter::default(),
+            actions: VecDeque::new(),
+        }
+    }
+
+    pub(crate) const fn now(&self) -> Now {
+        self.now
+    }
+
+    pub(crate) const fn set_now(&mut self, now: Now) {
+        self.now = now;
+    }
+
+    pub(crate) const fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    pub(crate) const fn pipeline_mut(&mut self) -> &mut Pipeline {
+        &mut self.pipeline
+    }
+
+    pub(crate) const fn open(&self) -> &OpenBatch {
+        &self.open
+    }
+
+    pub(crate) const fn open_mut(&mut self) -> &mut OpenBatch {
+        &mut self.open
+    }
+
+    pub(crate) const fn queue(&self) -> &CommitQueue {
+        &self.queue
+    }
+
+    pub(crate) const fn room(&self) -> &LogRoom {
+        &self.room
+    }
+
+    pub(crate) const fn room_mut(&mut self) -> &mut LogRoom {
+        &mut self.room
+    }
+
+    pub(crate) const fn snapshots_mut(&mut self) -> &mut Snapshots {
+        &mut self.snapshots
+    }
+
+    pub(crate) const fn schedule_mut(&mut self) -> &mut Schedule {
+        &mut self.schedule
+    }
+
+    pub(crate) const fn meter(&self) -> &Meter {
+        &self.meter
+    }
+
+    pub(crate) const fn meter_mut(&mut self) -> &mut Meter {
+        &mut self.meter
+    }
+}
+
+/// Actions.
+impl Core {
+    pub(crate) fn emit(&mut self, action: Action) {
+        self.actions.push_back(action);
+    }
+
+    pub(crate) fn poll_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    pub(crate) const fn shards(&self) -> usize {
+        self.shards
+    }
+
+    pub(crate) fn tell_shard(&mut self, shard: u8, message: ToShard) {
+        self.emit(Action::ToShard(usize::from(shard), message));
+    }
+
+    pub(crate) fn tell_shards(&mut self, message: &ToShard) {
+        self.actions.extend((0..self.shards).map(|shard| Action::ToShard(shard, message.clone())));
+    }
+
+    /// Sends the new role and the published version to all shards.
+    pub(crate) fn announce(&mut self, standing: Standing) {
+        self.tell_shards(&ToShard::Standing(standing, self.published().clone()));
+    }
+
+    /// Closes a connection at once, because its requests can no longer be accepted.
+    pub(crate) fn turn_away(&mut self, connection: ConnectionId) {
+        self.tell_shard(connection.shard, ToShard::Displaced(connection));
+    }
+}
+
+/// Filling the open batch.
+impl Core {
+    /// Whether the log guarantees space for a record of this length plus `reserve` bytes.
+    pub(crate) fn has_room_for(&self, record_len: usize, reserve: u64) -> bool {
+        self.room.fits(self.open.cost_with(record_len) + reserve)
+    }
+
+    /// Starts refusing writes if the disk is full, and records wait for space or the next one would have to.
+    pub(crate) fn refuse_writes_if_full(&mut self, has_backlog: bool) {
+        if self.room.is_disk_full() && (has_backlog || !self.has_room_for(SMALL_RECORD_LEN, SESSION_RESERVE_BYTES)) {
+            self.room.mark_exhausted();
+        }
+    }
+
+    /// Runs the pipeline with the open batch as its sink. If that produces a record, call [`Self::add_record`] next.
+    pub(crate) fn with_sink<T>(&mut self, run: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> T) -> T {
+        run(&mut self.pipeline, &mut self.open.sink())
+    }
+
+    /// Adds the record that the pipeline has just produced to the open batch.
+    pub(crate) fn add_record(&mut self, zxid: Zxid) {
+        self.meter.count_created(self.open.new_record().len() as u64);
+        self.open.add_record(zxid, self.now.instant);
+    }
+
+    /// Queues a response until the open batch is published.
+    pub(crate) fn reply(&mut self, connection: ConnectionId, kind: ReplyKind) {
+        self.open.reply(connection, kind);
+    }
+
+    /// Prepares the open segment for a connection's next write. Starts a new segment if this one holds the previous
+    /// write, and reads wait for the state between the two (`after_read`).
+    pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
+        if after_read && self.open.segment_has_write_of(connection) {
+            let version = self.cut_segment_version();
+            self.open.end_segment(version);
+        }
+        self.open.note_write_of(connection);
+    }
+
+    /// The version that ends the open segment. A segment without transactions shares the version before it.
+    fn cut_segment_version(&mut self) -> Version {
+        if self.open.segment_has_transactions() {
+            return self.pipeline.cut();
+        }
+        self.open.newest_version().unwrap_or_else(|| self.queue.newest_version()).clone()
+    }
+}
+
+/// Logging, committing and publishing.
+impl Core {
+    /// Closes the open batch, hands its records to the log, and queues it until it can be published.
+    pub(crate) fn launch(&mut self, launch: Launch) {
+        let version = self.cut_segment_version();
+        let newest = version.zxid();
+        let (batch, log) = self.open.seal(version);
+        self.meter.record_launched(self.now.instant, &batch);
+        if let Some(log) = log {
+            self.append(log, batch.records);
+        }
+        // A learner logs its records elsewhere and applies them on commit. It still needs snapshots, or its log would
+        // grow forever. The sessions must match the snapshot's version.
+        let is_snapshot = launch.takes_writes && newest == self.pipeline.view().zxid() && self.snapshots.claim_if_due();
+        let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
+        self.queue.push(self.now.instant, batch, launch.awaits_configuration, sessions);
+    }
+
+    /// Hands the open batch's records to the log, and drops its responses.
+    pub(crate) fn append_unanswered(&mut self) {
+        let version = self.cut_segment_version();
+        if let (batch, Some(log)) = self.open.seal(version) {
+            self.append(log, batch.records);
+        }
+    }
+
+    /// Hands records to the log. The caller is responsible for checking the space.
+    pub(crate) fn append(&mut self, batch: Batch, records: u64) {
+        self.snapshots.count_logged(records, batch.cost());
+        self.meter.count_batch();
+        self.room.consume(batch.cost());
+        self.log_end = batch.last();
+        self.emit(Action::Append(batch));
+    }
+
+    /// The last record that was handed to the log.
+    pub(crate) const fn log_end(&self) -> Zxid {
+        self.log_end
+    }
+
+    /// The last record that is durable in the log.
+    pub(crate) const fn log_durable(&self) -> Zxid {
+        self.log_durable
+    }
+
+    /// The value can decrease after a truncation or a snapshot installation.
+    pub(crate) const fn set_log_durable(&mut self, through: Zxid) {
+        self.log_durable = through;
+    }
+
+    /// Marks batches up to `through` as committed: durable locally on a standalone server, or on a quorum in an
+    /// ensemble. Tells `each` when a batch's records were made and launched.
+    pub(crate) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&mut Meter, &Moments, Instant)) {
+        self.queue.commit(through, |made, launched| each(&mut self.meter, made, launched));
+    }
+
+    /// A quorum has confirmed the leader for the oldest `sync`.
+    pub(crate) fn confirm_sync(&mut self) {
+        if !self.queue.confirm_sync() {
+            self.open.confirm_sync();
+        }
+    }
+
+    /// Lets committed batches that answer a reconfiguration be published. Returns whether there were any.
+    pub(crate) fn release_configuration(&mut self) -> bool {
+        self.queue.release_configuration()
+    }
+
+    /// Publishes batches in order, stopping at the first one that is not ready. `lease` is the end of this server's
+    /// lease, if it needs one.
+    pub(crate) fn publish_ready(&mut self, lease: Option<Instant>) {
+        let segments = self.queue.take_ready(self.now.instant, &mut self.snapshots, &mut self.meter);
+        if segments.is_empty() {
+            return;
+        }
+        if lease.is_some_and(|until| self.now.instant > until) {
+            self.turn_away_ended(&segments);
+        }
+        self.tell_shards(&ToShard::Published(Arc::new(Published { segments, decided: self.now.instant })));
+        self.start_snapshot_if_logged();
+    }
+
+    /// After a gap in the lease, the sessions that end in `segments` may have ended long ago. Their connections are
+    /// closed without the pending responses.
+    fn turn_away_ended(&mut self, segments: &[Segment]) {
+        for reply in segments.iter().flat_map(|segment| &segment.replies).flatten() {
+            if matches!(reply.kind, ReplyKind::Close | ReplyKind::Last(_)) {
+                self.turn_away(reply.connection);
+            }
+        }
+    }
+
+    /// The newest version that clients may know of.
+    pub(crate) const fn published(&self) -> &Version {
+        self.queue.published()
+    }
+
+    /// Makes the newest state the one served to clients and learners.
+    pub(crate) fn publish_head(&mut self) {
+        self.queue.set_published(self.pipeline.cut());
+    }
+
+    /// Whether no batch is open or in flight.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.queue.is_empty() && self.open.is_empty()
+    }
+
+    /// Starts the pending snapshot once the log is durable up to its zxid. Otherwise recovery could find a log that
+    /// ends before the snapshot. Only ensemble members have to wait, because a quorum can commit before the local disk
+    /// has finished.
+    pub(crate) fn start_snapshot_if_logged(&mut self) {
+        if let Some((version, sessions)) = self.snapshots.take_covered(self.log_durable) {
+            self.emit(Action::Snapshot { version, sessions });
+        }
+    }
+
+    pub(crate) const fn handle_snapshot_done(&mut self) {
+        self.snapshots.finish();
+        self.meter.count_snapshot();
+    }
+}
+
+/// Changes of role and of state.
+impl Core {
+    /// Drops all responses that are not published yet.
+    pub(crate) fn drop_batches(&mut self) {
+        self.open.clear();
+        self.queue.clear();
+    }
+
+    /// Drops what a leader or learner has not published, and makes the pipeline ready for the next role.
+    pub(crate) fn end_role(&mut self) {
+        self.snapshots.abandon_unstarted(self.queue.has_snapshot());
+        self.drop_batches();
+        // Applied records stay, because the log has them. If the next leader lacks them, they are removed from both log
+        // and tree.
+        let head = self.pipeline.cut();
+        self.pipeline.committed(head.zxid());
+        self.pipeline.rewind(&head, self.now.instant);
+    }
+
+    /// Continues the log after `zxid`, where a truncation or the leader's snapshot has left the state.
+    pub(crate) fn restart_log_at(&mut self, zxid: Zxid) {
+        self.snapshots.restart();
+        self.log_end = zxid;
+        self.log_durable = zxid;
+    }
+}
+
+#[cfg(test)]
+impl Core {
+    pub(crate) const fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+}

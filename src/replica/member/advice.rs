@@ -1,0 +1,93 @@
+//! Commands that log messages give to the operator.
+
+use std::path::{Path, PathBuf};
+
+use crate::storage::core::KEPT_SUFFIX;
+
+/// The folders as readable text.
+pub(super) fn names(folders: &[PathBuf]) -> String {
+    folders.iter().map(|folder| folder.display().to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// A path, quoted for a shell if necessary.
+fn quoted(path: &Path) -> String {
+    let path = path.display().to_string();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
+    if path.bytes().all(is_plain) { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
+}
+
+/// Command that moves this server's data folders away.
+pub(super) fn discard_command(folders: &[PathBuf]) -> String {
+    let moves = folders.iter().map(|folder| {
+        let mut aside = folder.clone().into_os_string();
+        aside.push(".discarded");
+        format!("mv {} {}", quoted(folder), quoted(Path::new(&aside)))
+    });
+    moves.collect::<Vec<_>>().join(" && ")
+}
+
+/// Command that copies the replaced files to a separate data folder, and the `dataDir` of that folder.
+fn restore_command(folders: &[PathBuf]) -> Option<(PathBuf, String)> {
+    let first = folders.first()?;
+    let data_dir = first.parent()?.join("restored");
+    let target = quoted(&data_dir.join(first.file_name()?));
+    let files: Vec<_> = folders.iter().map(|folder| format!("{}/*{KEPT_SUFFIX}", quoted(folder))).collect();
+    let files = files.join(" ");
+    let copy = format!("n=${{f##*/}}; cp \"$f\" {target}/\"${{n%{KEPT_SUFFIX}}}\"");
+    let command = format!("mkdir -p {target} && for f in {files}; do {copy}; done");
+    Some((data_dir, command))
+}
+
+/// Logs that the storage keeps the files which the leader's snapshot replaces.
+pub(super) fn log_kept_files(folders: &[PathBuf]) {
+    let Some((data_dir, command)) = restore_command(folders) else { return };
+    tracing::warn!(
+        target: "ensemble",
+        folder = names(folders), command, data_dir = %data_dir.display(),
+        "replacing this member's data with the leader's snapshot; the old files are kept as *.replaced until two later snapshots are \
+         written or the disk is full. To inspect them, run the command and start a standalone server with this dataDir"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::process::Command;
+
+    use super::*;
+
+    fn paths(folders: &[&str]) -> Vec<PathBuf> {
+        folders.iter().map(PathBuf::from).collect()
+    }
+
+    #[test]
+    fn data_is_discarded_by_moves() {
+        assert_eq!(discard_command(&paths(&["/data/zoo-1"])), "mv /data/zoo-1 /data/zoo-1.discarded");
+        assert_eq!(
+            discard_command(&paths(&["/my data/zoo-1", "/it's/zoo-1"])),
+            r"mv '/my data/zoo-1' '/my data/zoo-1.discarded' && mv '/it'\''s/zoo-1' '/it'\''s/zoo-1.discarded'"
+        );
+    }
+
+    #[test]
+    fn a_shell_restores_what_was_replaced_under_its_old_names() {
+        let dir = tempfile::tempdir().unwrap();
+        let folders = ["it's data/zoo-1", "log/zoo-1"].map(|name| dir.path().join(name));
+        folders.iter().for_each(|folder| fs::create_dir_all(folder).unwrap());
+        fs::write(folders[0].join("snapshot.0000000000000005.replaced"), "old").unwrap();
+        fs::write(folders[0].join("snapshot.0000000100000005"), "new").unwrap();
+        fs::write(folders[1].join("log.0000000000000001.replaced"), "old").unwrap();
+        let (data_dir, command) = restore_command(&folders).unwrap();
+        assert_eq!(data_dir, dir.path().join("it's data/restored"));
+        assert!(Command::new("sh").args(["-c", &command]).status().unwrap().success(), "{command}");
+        let mut files: Vec<_> = fs::read_dir(data_dir.join("zoo-1"))
+            .unwrap()
+            .map(|entry| entry.unwrap())
+            .map(|entry| (entry.file_name().into_string().unwrap(), fs::read_to_string(entry.path()).unwrap()))
+            .collect();
+        files.sort();
+        let expected =
+            ["log.0000000000000001", "snapshot.0000000000000005"].map(|name| (name.to_owned(), "old".to_owned()));
+        assert_eq!(files, expected);
+    }
+}

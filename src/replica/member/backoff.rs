@@ -1,0 +1,51 @@
+//! Backoff after failed attempts to lead or to follow.
+
+use std::time::Duration;
+
+use super::options::MemberOptions;
+
+/// Ticks that an elected leader initially waits for a quorum to connect. Doubles after each failure, up to `initLimit`.
+const EPOCH_PATIENCE_TICKS: u64 = 2;
+
+/// Backoff for connecting to a leader. After `FAILED_JOINS_FREE` consecutive failures, the server waits for
+/// `DIAL_PAUSE`. The pause then doubles at most `DIAL_DOUBLINGS_MAX` times, and never exceeds an eighth of `initLimit`.
+const FAILED_JOINS_FREE: u32 = 3;
+const DIAL_PAUSE: Duration = Duration::from_millis(16);
+const DIAL_DOUBLINGS_MAX: u32 = 6;
+
+/// Counts failures since this member last served clients.
+#[derive(Default)]
+pub(crate) struct Backoff {
+    /// Elections won without establishing a term.
+    failed_terms: u32,
+    /// Failed attempts to join a leader.
+    failed_joins: u32,
+}
+
+impl Backoff {
+    pub(super) const fn count_failed_term(&mut self) {
+        self.failed_terms = self.failed_terms.saturating_add(1);
+    }
+
+    pub(super) const fn count_failed_join(&mut self) {
+        self.failed_joins = self.failed_joins.saturating_add(1);
+    }
+
+    pub(super) fn reset(&mut self) {
+        *self = Self::default();
+    }
+
+    /// How long an elected leader waits for a quorum to connect, in milliseconds.
+    pub(super) fn epoch_patience_ms(&self, options: &MemberOptions) -> u64 {
+        (EPOCH_PATIENCE_TICKS * u64::from(options.tick_ms)).saturating_mul(2_u64.saturating_pow(self.failed_terms))
+    }
+
+    /// The backoff before connecting to a leader. Some leaders disconnect a learner that cannot join: Apache's does so
+    /// for its whole term if the learner has accepted a later epoch. Without backoff, a hundred retries per second
+    /// would flood the leader and the log output. The first retries are immediate, because the leader may still be
+    /// starting.
+    pub(super) fn pause_before_dial(&self, options: &MemberOptions) -> Option<Duration> {
+        let doublings = self.failed_joins.checked_sub(FAILED_JOINS_FREE)?.min(DIAL_DOUBLINGS_MAX);
+        Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.ticks(options.init_limit) / 8))
+    }
+}

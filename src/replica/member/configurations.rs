@@ -1,0 +1,103 @@
+//! A member's configurations, and whether they are saved.
+//!
+//! A member has a committed configuration, and perhaps a newer proposed one. [`Action::Configure`] saves both before the member sends
+//! anything that depends on them: an acknowledgement, a vote, or the answer to the client that asked for the reconfiguration. A member that
+//! cannot save them leaves the quorum.
+
+use std::sync::Arc;
+
+use crate::election::Election;
+use crate::quorum::Membership;
+use crate::replica::core::Core;
+use crate::replica::event::Action;
+
+/// Every change is passed to the election and saved.
+pub(crate) struct Configurations {
+    active: Arc<Membership>,
+    last_seen: Option<Arc<Membership>>,
+    /// Saves that the storage has not answered.
+    saving: u32,
+    /// The last save failed. It is tried again before the server votes.
+    has_failed: bool,
+}
+
+impl Configurations {
+    pub(super) const fn new(active: Arc<Membership>, last_seen: Option<Arc<Membership>>) -> Self {
+        Self { active, last_seen, saving: 0, has_failed: false }
+    }
+
+    /// The committed configuration.
+    pub(super) const fn active(&self) -> &Arc<Membership> {
+        &self.active
+    }
+
+    /// A newer proposed configuration, which may already be committed (Apache's `.dynamic.next`).
+    pub(super) const fn last_seen(&self) -> Option<&Arc<Membership>> {
+        self.last_seen.as_ref()
+    }
+
+    pub(super) fn newest(&self) -> &Arc<Membership> {
+        self.last_seen().unwrap_or(&self.active)
+    }
+
+    /// Replaces the last seen configuration, or clears it if `membership` is not newer than the active one
+    /// (`QuorumPeer.setLastSeenQuorumVerifier`).
+    pub(super) fn set_last_seen(&mut self, core: &mut Core, election: &mut Election, membership: Arc<Membership>) {
+        let last_seen = Some(membership).filter(|newest| newest.version > self.active.version);
+        let version = |membership: &Option<Arc<Membership>>| membership.as_ref().map(|membership| membership.version);
+        if version(&last_seen) != version(&self.last_seen) {
+            self.last_seen = last_seen;
+            self.announce_and_save(core, election);
+        }
+    }
+
+    /// Activates a configuration unless it is outdated or `reconfigEnabled` is off (`QuorumPeer.processReconfig`).
+    /// Returns the previous one if the members changed.
+    pub(super) fn activate(
+        &mut self,
+        core: &mut Core,
+        election: &mut Election,
+        membership: &Arc<Membership>,
+    ) -> Option<Arc<Membership>> {
+        if !core.pipeline().options().reconfig_enabled || membership.version <= self.active.version {
+            return None;
+        }
+        let before = std::mem::replace(&mut self.active, membership.clone());
+        self.last_seen.take_if(|newest| newest.version <= membership.version);
+        let is_changed = !before.same_members(membership);
+        tracing::info!(
+            target: "ensemble",
+            version = format_args!("{:x}", membership.version), is_changed,
+            members = %membership.to_text().replace('\n', " "), "ensemble configuration activated"
+        );
+        self.announce_and_save(core, election);
+        is_changed.then_some(before)
+    }
+
+    fn announce_and_save(&mut self, core: &mut Core, election: &mut Election) {
+        election.set_membership(core.now().instant, self.active.clone(), self.last_seen.clone());
+        self.save(core);
+    }
+
+    fn save(&mut self, core: &mut Core) {
+        self.saving += 1;
+        core.emit(Action::Configure { committed: self.active.clone(), last_seen: self.last_seen.clone() });
+    }
+
+    pub(super) const fn is_saving(&self) -> bool {
+        self.saving > 0
+    }
+
+    /// Saves the configurations again if the last attempt failed.
+    pub(super) fn retry_failed_save(&mut self, core: &mut Core) {
+        if self.has_failed && !self.is_saving() {
+            self.save(core);
+        }
+    }
+
+    pub(super) const fn complete_save(&mut self, is_saved: bool) {
+        self.saving = self.saving.checked_sub(1).expect("a configuration is saved that was asked for");
+        // Every save writes both configurations, so it makes up for earlier failures.
+        self.has_failed = !is_saved;
+    }
+}

@@ -1,0 +1,92 @@
+//! What a role borrows from the member, and how it gives up.
+
+use super::backoff::Backoff;
+use super::configurations::Configurations;
+use super::disk::Disk;
+use super::full_disk::FullDisk;
+use super::handover::Handover;
+use super::lease::Lease;
+use super::options::MemberOptions;
+use super::refusal::Refusal;
+use super::stats::Stats;
+use crate::election::Election;
+use crate::ids::Epoch;
+use crate::replica::core::Core;
+use crate::replica::message::ConnectionId;
+use crate::time::Instant;
+use crate::zab::{History, Strangers};
+
+/// The outcome of a leader's or learner's work. After an error, the role must do nothing more.
+pub(crate) type Step = Result<(), StepDown>;
+
+/// The decision to stop leading or following.
+#[must_use]
+pub(crate) struct StepDown {
+    /// The reason, for the log.
+    pub(super) why: String,
+    /// A connection whose request was not accepted because of this. It is closed after the change of role.
+    pub(super) rejected: Option<ConnectionId>,
+}
+
+impl StepDown {
+    pub(super) fn because(why: impl Into<String>) -> Self {
+        Self { why: why.into(), rejected: None }
+    }
+}
+
+/// Everything that outlives a role, borrowed for one event.
+pub(crate) struct Context<'a> {
+    pub(super) core: &'a mut Core,
+    pub(super) options: &'a MemberOptions,
+    pub(super) election: &'a mut Election,
+    /// The newest records of the history, through the last one that was applied.
+    pub(super) history: &'a mut History,
+    pub(super) disk: &'a mut Disk,
+    pub(super) configurations: &'a mut Configurations,
+    pub(super) handover: &'a mut Handover,
+    pub(super) backoff: &'a mut Backoff,
+    pub(super) full_disk: &'a mut FullDisk,
+    pub(super) refusal: &'a mut Refusal,
+    pub(super) lease: &'a mut Lease,
+    pub(super) stats: &'a mut Stats,
+}
+
+impl Context<'_> {
+    pub(super) const fn now(&self) -> Instant {
+        self.core.now().instant
+    }
+
+    /// `reconfigEnabled`: whether clients or other servers can change the configuration.
+    pub(super) fn is_reconfig_enabled(&self) -> bool {
+        self.core.pipeline().options().reconfig_enabled
+    }
+
+    /// The policy for servers that are in no configuration.
+    pub(super) fn strangers(&self) -> Strangers {
+        match (self.options.accept_unknown, self.is_reconfig_enabled()) {
+            (true, _) => Strangers::Accepted,
+            (false, true) => Strangers::Joining,
+            (false, false) => Strangers::Refused,
+        }
+    }
+
+    /// Publishes the batches that are ready, under this member's lease.
+    pub(super) fn publish_ready(&mut self) {
+        self.core.publish_ready(Some(self.lease.until()));
+    }
+
+    /// Records that this member starts serving clients under the leader of `epoch`.
+    pub(super) fn note_serving(&mut self, epoch: Epoch) {
+        self.election.established(self.now(), epoch);
+        self.stats.begin_epoch(epoch);
+        self.backoff.reset();
+        self.full_disk.note_serving();
+    }
+
+    /// Sits out the next election because a write outside the log failed. Call it before stepping down. The server can
+    /// neither lead nor follow, even if the log reports space.
+    pub(super) fn abstain(&mut self) {
+        self.full_disk.abstain(self.now(), self.options);
+        self.election.abstain();
+    }
+}

@@ -1,0 +1,138 @@
+//! A member's storage operations other than appends: saving epochs, truncating the log and installing snapshots. They
+//! complete in request order, and the member relies on one only after it completes.
+
+use std::collections::VecDeque;
+
+use crate::ids::Zxid;
+use crate::replica::core::Core;
+use crate::replica::event::Action;
+use crate::storage::epochs::{EpochChange, Epochs};
+use crate::tree::Version;
+
+/// The saved epochs and the pending storage operations.
+pub(crate) struct Disk {
+    epochs: Epochs,
+    /// In request order, each with the `role_number` at its request.
+    pending: VecDeque<(Work, u64)>,
+    /// Increases with each election won or lost, so that completions of one role do not reach the next.
+    role_number: u64,
+    /// The log core keeps the log after this zxid for learners.
+    log_kept: Option<Zxid>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Work {
+    Save(Epochs),
+    Truncate { to: Zxid },
+    Install(Zxid),
+}
+
+/// Which role asked for an operation that has completed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requester {
+    /// No election has ended since the request. If the member leads or follows, that role asked.
+    LatestRole,
+    EarlierRole,
+}
+
+impl Disk {
+    pub(super) const fn new(epochs: Epochs) -> Self {
+        Self { epochs, pending: VecDeque::new(), role_number: 0, log_kept: None }
+    }
+
+    /// The durable epochs.
+    pub(super) const fn epochs(&self) -> Epochs {
+        self.epochs
+    }
+
+    /// The epochs after all pending saves complete.
+    pub(super) fn epochs_to_be(&self) -> Epochs {
+        let asked = self.pending.iter().rev().find_map(|(work, _)| match work {
+            Work::Save(epochs) => Some(*epochs),
+            Work::Truncate { .. } | Work::Install(_) => None,
+        });
+        asked.unwrap_or(self.epochs)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Attributes the following requests to a new role.
+    pub(super) const fn begin_role(&mut self) {
+        self.role_number += 1;
+    }
+
+    pub(super) fn save_epochs(&mut self, core: &mut Core, change: EpochChange) {
+        let before = self.epochs_to_be();
+        let epochs = before.changed(change);
+        assert!(
+            epochs.accepted >= before.accepted && epochs.current >= before.current && epochs.accepted >= epochs.current,
+            "epochs must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"
+        );
+        self.pending.push_back((Work::Save(epochs), self.role_number));
+        core.emit(Action::SaveEpochs(change));
+    }
+
+    pub(super) fn truncate(&mut self, core: &mut Core, to: Zxid) {
+        if to < core.log_end() {
+            tracing::warn!(
+                target: "ensemble",
+                from = %core.log_end(), %to, "truncating the log: the leader does not have its last records"
+            );
+        }
+        self.pending.push_back((Work::Truncate { to }, self.role_number));
+        core.emit(Action::Truncate(to));
+    }
+
+    /// Saves the leader's snapshot at `zxid`, with the pipeline's sessions.
+    pub(super) fn install(&mut self, core: &mut Core, zxid: Zxid, version: Version, is_foreign: bool) {
+        self.pending.push_back((Work::Install(zxid), self.role_number));
+        let sessions = core.pipeline().sessions().iter().collect();
+        core.emit(Action::Install { version, sessions, is_foreign });
+    }
+
+    /// Tells the log core which part of the log learners still need, if that has changed.
+    pub(super) fn keep_log(&mut self, core: &mut Core, needed: Option<Zxid>) {
+        if std::mem::replace(&mut self.log_kept, needed) != needed {
+            core.emit(Action::KeepLog(needed));
+        }
+    }
+
+    /// Completes the oldest operation, which must be a save.
+    pub(super) fn complete_save(&mut self, is_saved: bool) -> Requester {
+        let (work, requester) = self.complete();
+        let Work::Save(epochs) = work else { panic!("the storage reported on the epochs, but was asked for {work:?}") };
+        if is_saved {
+            self.epochs = epochs;
+        }
+        requester
+    }
+
+    /// Completes the oldest operation, which must be a truncation. `end` is the log's new end, if it was truncated.
+    pub(super) fn complete_truncation(&mut self, end: Option<Zxid>) -> Requester {
+        let (work, requester) = self.complete();
+        let Work::Truncate { to } = work else {
+            panic!("the storage reported a truncation, but was asked for {work:?}")
+        };
+        if let Some(end) = end {
+            assert!(end <= to, "the storage was told to truncate to {to} but ends at {end}");
+        }
+        requester
+    }
+
+    /// Completes the oldest operation, which must be the installation of this snapshot.
+    pub(super) fn complete_install(&mut self, zxid: Zxid) -> Requester {
+        let (work, requester) = self.complete();
+        assert!(
+            matches!(work, Work::Install(asked) if asked == zxid),
+            "the storage reported on the leader's snapshot {zxid}, but was asked for {work:?}"
+        );
+        requester
+    }
+
+    fn complete(&mut self) -> (Work, Requester) {
+        let (work, role_number) = self.pending.pop_front().expect("the storage answers what it was asked for");
+        (work, if role_number == self.role_number { Requester::LatestRole } else { Requester::EarlierRole })
+    }
+}

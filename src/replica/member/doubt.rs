@@ -1,0 +1,63 @@
+//! A member whose history may lack acknowledged writes: it has no data, or had none when it last joined.
+//!
+//! A member without data may be new, or may have lost its disk. It listens before it votes
+//! ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member first saves a mark that its history is
+//! in doubt, and then joins. Its acknowledgements count, but no election counts its vote, and no leader wins an epoch with it. When
+//! everything that the leader sent before UPTODATE is durable, it has all writes that it can have acknowledged, and removes the mark. That
+//! includes proposals of this epoch: a leader still counts acknowledgements from before the disk loss, and sends these proposals again
+//! before UPTODATE.
+
+use super::context::Context;
+use super::options::MemberOptions;
+use crate::election::{Outcome, Vote};
+use crate::ids::{Epoch, Zxid};
+use crate::storage::epochs::{EpochChange, Epochs};
+
+/// Whether a member with this data may have lost acknowledged writes, so that its vote must not count.
+pub(super) fn is_doubtful(options: &MemberOptions, epochs: Epochs, log_end: Zxid) -> bool {
+    // Ignore acceptedEpoch: it may have been promised to a leader that was never established.
+    let is_empty = epochs.current == Epoch(0) && log_end == Zxid::ZERO;
+    !options.is_new && (epochs.in_doubt || is_empty)
+}
+
+pub(super) fn is_in_doubt(cx: &Context<'_>) -> bool {
+    is_doubtful(cx.options, cx.disk.epochs(), cx.core.log_end())
+}
+
+/// Whether the leader's vote shows existing data, from an ensemble or a formerly standalone server.
+fn has_past(vote: &Vote) -> bool {
+    vote.peer_epoch > 0 || vote.zxid > Zxid::ZERO
+}
+
+/// Saves whether this member's history is in doubt, before it starts to lead or follow.
+pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome) {
+    let (is_leader, is_marked) = (outcome.leader == cx.options.my_id, cx.disk.epochs().in_doubt);
+    if is_leader && is_marked {
+        if !cx.options.is_new {
+            tracing::warn!(
+                target: "ensemble",
+                "leading although this member may have lost acknowledged writes: no other voter has a better history"
+            );
+        }
+        save_mark(cx, false);
+    } else if !is_leader && !is_marked && is_in_doubt(cx) && has_past(&outcome.vote) {
+        tracing::warn!(
+            target: "ensemble",
+            leader = outcome.leader.0,
+            "this member has no data but the ensemble has, joining without a vote until it has the leader's history"
+        );
+        save_mark(cx, true);
+    }
+}
+
+/// Saves the mark when a member without data learns that the ensemble has data. Otherwise, after a restart, it could
+/// elect another empty member while those with data are down (seed 101098 of the simulator).
+pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
+    if cx.election.has_heard_history() && !cx.disk.epochs_to_be().in_doubt {
+        save_mark(cx, true);
+    }
+}
+
+pub(super) fn save_mark(cx: &mut Context<'_>, in_doubt: bool) {
+    cx.disk.save_epochs(cx.core, EpochChange { in_doubt: Some(in_doubt), ..EpochChange::default() });
+}

@@ -1,0 +1,176 @@
+//! Passes the events of the storage and of other servers to the role that they concern.
+
+use super::context::{Context, Step, StepDown};
+use super::disk::Requester;
+use super::role::Role;
+use super::{doubt, replacing, transitions};
+use crate::election::ElectionAction;
+use crate::ids::{ServerId, Zxid};
+use crate::replica::event::{Action, Event, Reloaded};
+use crate::wire::election::Notification;
+
+pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Step {
+    match event {
+        Event::LogDurable(through) => handle_durable(role, cx, through),
+        Event::LogRoom { admit_through, full } => handle_room(role, cx, admit_through, full),
+        Event::Configured => return handle_configured(role, cx),
+        Event::ConfigureFailed => return handle_configure_failed(role, cx),
+        Event::EpochsSaved => handle_epochs_saved(role, cx),
+        Event::EpochsFailed => return handle_epochs_failed(role, cx),
+        Event::Truncated(state) => handle_truncated(role, cx, *state),
+        Event::TruncateImpossible => return handle_truncate_impossible(role, cx),
+        Event::Installed(zxid) => handle_installed(role, cx, zxid),
+        Event::InstallFailed(zxid) => handle_install_failed(role, cx, zxid),
+        Event::Notification { from, bytes } => handle_notification(cx, from, &bytes),
+        // Elections do not wait for unreachable peers.
+        Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
+        Event::PeerLost(peer) => cx.election.disconnected(cx.now(), peer),
+        event => match (role, event) {
+            (Role::Leading(leading), event) => return leading.handle_link_event(cx, event),
+            (_, Event::LinkOpened(link, _)) => cx.core.emit(Action::CloseLink(link)),
+            (Role::Following(following), event) => return following.handle_leader_event(cx, event),
+            // A late event on a connection of an earlier role.
+            (Role::Settling | Role::Looking(_), _) => {}
+        },
+    }
+    Ok(())
+}
+
+fn handle_durable(role: &mut Role, cx: &mut Context<'_>, through: Zxid) {
+    cx.core.set_log_durable(through);
+    match role {
+        Role::Settling | Role::Looking(_) => {}
+        Role::Leading(leading) => leading.handle_durable(cx.core, through),
+        Role::Following(following) => following.handle_durable(cx, through),
+    }
+    cx.core.start_snapshot_if_logged();
+}
+
+fn handle_room(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_disk_full: bool) {
+    cx.core.room_mut().update(admit_through, is_disk_full);
+    let has_backlog = match role {
+        Role::Settling | Role::Looking(_) => false,
+        Role::Following(following) => {
+            following.append_held(cx.core);
+            following.has_held()
+        }
+        Role::Leading(leading) => match leading.resume_stalled(cx) {
+            Ok(()) => leading.has_stalled(),
+            Err(step_down) => {
+                transitions::step_down(role, cx, step_down);
+                false
+            }
+        },
+    };
+    cx.core.refuse_writes_if_full(has_backlog);
+    cx.full_disk.note_log(cx.now(), cx.core.room().is_exhausted());
+}
+
+fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
+    cx.configurations.complete_save(true);
+    match role {
+        _ if cx.configurations.is_saving() => Ok(()),
+        Role::Settling | Role::Looking(_) => Ok(()),
+        Role::Leading(leading) => leading.finish_reconfiguration_if_saved(cx),
+        Role::Following(following) => following.handle_configurations_saved(cx),
+    }
+}
+
+/// Saving failed, so this member must not send anything that depends on these configurations. It leaves the quorum and
+/// votes again when they are saved. The others continue without it.
+fn handle_configure_failed(role: &mut Role, cx: &mut Context<'_>) -> Step {
+    cx.configurations.complete_save(false);
+    cx.abstain();
+    match role {
+        Role::Settling => Ok(()),
+        Role::Looking(looking) => {
+            looking.end_read_only(cx.core);
+            role.enter(Role::Settling);
+            Ok(())
+        }
+        Role::Leading(_) | Role::Following(_) => Err(StepDown::because("the ensemble's configuration cannot be saved")),
+    }
+}
+
+fn handle_epochs_saved(role: &mut Role, cx: &mut Context<'_>) {
+    match (cx.disk.complete_save(true), role) {
+        (Requester::LatestRole, Role::Leading(leading)) => leading.handle_epochs_saved(cx),
+        (Requester::LatestRole, Role::Following(following)) => following.handle_epochs_saved(cx),
+        _ => {}
+    }
+}
+
+fn handle_epochs_failed(role: &Role, cx: &mut Context<'_>) -> Step {
+    if cx.disk.complete_save(false) == Requester::LatestRole && role.has_leader() {
+        cx.abstain();
+        return Err(StepDown::because("no disk space to save the epoch"));
+    }
+    Ok(())
+}
+
+fn handle_truncated(role: &mut Role, cx: &mut Context<'_>, state: Reloaded) {
+    let zxid = state.tree.view().zxid();
+    let requester = cx.disk.complete_truncation(Some(zxid));
+    replacing::take_truncated(cx, zxid, state);
+    if let (Requester::LatestRole, Role::Following(following)) = (requester, role) {
+        following.handle_truncated(cx.now(), zxid);
+    }
+}
+
+fn handle_truncate_impossible(role: &Role, cx: &mut Context<'_>) -> Step {
+    let requester = cx.disk.complete_truncation(None);
+    cx.core.snapshots_mut().cancel();
+    if let (Requester::LatestRole, Role::Following(following)) = (requester, role) {
+        return Err(following.request_snapshot(cx, "the log does not reach back to the leader's truncation point"));
+    }
+    Ok(())
+}
+
+fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
+    let requester = cx.disk.complete_install(zxid);
+    cx.core.room_mut().restart();
+    if let (Requester::LatestRole, Role::Following(following)) = (requester, role) {
+        following.handle_installed(cx.now(), zxid);
+    }
+}
+
+/// The leader's snapshot is in memory but could not be saved, so reload the state from disk.
+fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
+    if cx.disk.complete_install(zxid) == Requester::LatestRole && role.has_leader() {
+        // Otherwise one leader after another would win with this server's vote and time out waiting for it (seed 757670
+        // of the simulator).
+        cx.abstain();
+        transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
+    }
+    cx.disk.truncate(cx.core, Zxid::MAX);
+}
+
+/// Handles another server's vote.
+fn handle_notification(cx: &mut Context<'_>, from: ServerId, bytes: &[u8]) {
+    match Notification::decode(bytes) {
+        Ok(notification) => cx.election.handle(cx.now(), from, &notification),
+        Err(error) => tracing::warn!(target: "ensemble", from = from.0, %error, "ignoring malformed vote"),
+    }
+    doubt::mark_if_others_have_history(cx);
+}
+
+/// Performs one action of the election.
+pub(super) fn perform_election(role: &mut Role, cx: &mut Context<'_>, action: ElectionAction) {
+    match action {
+        ElectionAction::Send { to, notification } => {
+            let mut bytes = Vec::new();
+            notification.encode(&mut bytes);
+            cx.core.emit(Action::Notify { to, bytes: bytes.into() });
+        }
+        ElectionAction::Elected(outcome) => transitions::take_role(role, cx, &outcome),
+        // A vote has a newer committed configuration. The election already uses it.
+        ElectionAction::MembershipSeen(membership) => {
+            cx.configurations.activate(cx.core, cx.election, &membership);
+        }
+        ElectionAction::VoterLooking(voter) => {
+            if let Role::Leading(leading) = role {
+                leading.handle_voter_looking(cx.now(), voter);
+            }
+        }
+    }
+}

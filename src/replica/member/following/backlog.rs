@@ -1,0 +1,97 @@
+//! The leader's records on their way to a learner's log.
+
+use std::collections::VecDeque;
+
+use crate::ids::Zxid;
+use crate::replica::core::{BATCH_COST_MAX, Core};
+use crate::storage::log::{Batch, BatchBuilder};
+use crate::zab::WAITING_BYTES_MAX;
+
+/// Maximum bytes of records that wait for log space before the learner disconnects. The learner needs its own limit,
+/// because the leader does not drop an observer for missing ACKs. The limit exceeds the leader's in-memory history (64
+/// MiB, `zab::history`), so that a learner with a slow disk can join.
+const HELD_BYTES_MAX: u64 = 128 << 20;
+
+/// The limit until the log has caught up once. Records queued during a long disk operation arrive all at once.
+const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
+
+/// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot
+/// transfer follow it, possibly faster than the disk can log them.
+pub(crate) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
+
+/// Collects records into batches, and holds the batches until the log has space.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Records for the log, at the end of the turn.
+    open: BatchBuilder,
+    open_records: u64,
+    /// Batches that wait for log space, oldest first, with their record counts.
+    held: VecDeque<(Batch, u64)>,
+    /// Whether no batch was held at least once since serving began.
+    has_caught_up: bool,
+}
+
+impl Backlog {
+    pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
+        self.open.push(zxid, record);
+        self.open_records += 1;
+        // Split the batch: a whole backlog can arrive in one turn, and the log never offers more than two segments of
+        // space.
+        if self.open.cost() >= BATCH_COST_MAX {
+            self.hold_open();
+        }
+    }
+
+    fn hold_open(&mut self) {
+        let records = std::mem::take(&mut self.open_records);
+        // A new builder needs a buffer, and this is called in every turn.
+        if records > 0 {
+            self.held.extend(std::mem::take(&mut self.open).finish().map(|batch| (batch, records)));
+        }
+    }
+
+    /// Hands the turn's records to the log, as far as they fit. Returns false if the backlog exceeds its limit.
+    #[must_use]
+    pub(super) fn flush(&mut self, core: &mut Core, is_serving: bool) -> bool {
+        // While batches wait, records merge into large batches, because the log's inbox holds only a few.
+        if self.held.is_empty() {
+            self.hold_open();
+        }
+        let held_max = if self.has_caught_up { HELD_BYTES_MAX } else { HELD_AT_FIRST_BYTES_MAX };
+        let is_within_limit = self.held_bytes() <= held_max;
+        self.append_held(core);
+        self.has_caught_up |= is_serving && self.held.is_empty();
+        is_within_limit || self.held.is_empty()
+    }
+
+    /// Appends as many waiting batches as fit. The rest stay unacknowledged, so the leader eventually disconnects this
+    /// follower.
+    pub(super) fn append_held(&mut self, core: &mut Core) {
+        while let Some((batch, records)) = self.held.pop_front_if(|(batch, _)| core.room().fits(batch.cost())) {
+            core.append(batch, records);
+        }
+    }
+
+    /// Hands all records to the log, even if they must wait for space there.
+    pub(super) fn append_all(mut self, core: &mut Core) {
+        self.hold_open();
+        for (batch, records) in self.held {
+            core.append(batch, records);
+        }
+    }
+
+    /// The number of batches that wait for log space.
+    pub(super) fn held_len(&self) -> usize {
+        self.held.len()
+    }
+
+    /// The log space that the waiting batches need.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.held.iter().map(|(batch, _)| batch.cost()).sum()
+    }
+
+    /// Whether the learner should read slowly from its leader.
+    pub(super) fn is_far_behind(&self) -> bool {
+        !self.has_caught_up && self.held_bytes() > HELD_SLOW_BYTES
+    }
+}

@@ -1,0 +1,266 @@
+//! A learner's own clients: forwards their requests to the leader, and answers them from the leader's transactions.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+
+use super::waiting::{Waiting, WaitingLines};
+use crate::ids::SessionId;
+use crate::pipeline::{Awaiting, CONFIG_PATH, Followed, LearnerReopened, Route, answer_of, begins_end};
+use crate::replica::batch::ReplyKind;
+use crate::replica::core::{Core, clients, request_of};
+use crate::replica::message::{Connect, ConnectionId, Write};
+use crate::wire::error_code::ErrorCode;
+use crate::wire::header::{ReplyHeader, Xid};
+use crate::wire::jute::{Put, Reader};
+use crate::wire::multi::create2s_of;
+use crate::wire::op::OpCode;
+use crate::wire::request::decode_path;
+use crate::wire::response::put_header_reply;
+use crate::wire::txn::{Txn, TxnHeader};
+use crate::zab::Learner;
+
+/// The requests and handshakes that wait for the leader.
+#[derive(Default)]
+pub(super) struct Forwarding {
+    waiting: WaitingLines,
+    /// Reconnecting clients that wait for the leader to revalidate their sessions, in order per session.
+    revalidating: HashMap<SessionId, VecDeque<Returning>, FixedState>,
+}
+
+/// A client that is resuming its session.
+struct Returning {
+    connection: ConnectionId,
+    timeout_ms: i32,
+    /// Whether this server has verified the password. If not, the leader checks it.
+    is_checked: bool,
+}
+
+/// Asks the leader for a session that all members know.
+fn request_session(zab: &mut Learner, session: SessionId, timeout_ms: i32) {
+    let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
+    zab.request(session, 0, OpCode::CREATE_SESSION, body, Vec::new());
+}
+
+/// Writes and `sync`.
+impl Forwarding {
+    /// Whether this session has requests that wait for the leader.
+    pub(super) fn owes_answers(&self, session: SessionId) -> bool {
+        self.waiting.has_line(session)
+    }
+
+    /// How many `sync` requests wait.
+    pub(super) fn pending_syncs(&self) -> usize {
+        self.waiting.syncs()
+    }
+
+    /// Forwards a client request to the leader, or answers it locally in request order.
+    pub(super) fn forward_write(&mut self, core: &mut Core, zab: &mut Learner, bodies: &[u8], write: &Write) {
+        if self.waiting.has_moved(write.session, write.connection) {
+            // A late request on the client's old connection. Apache would already have closed that connection.
+            return core.turn_away(write.connection);
+        }
+        let request = request_of(bodies, write);
+        let mut waiting = Waiting::new(write.connection, write.xid, write.op).sent(core.now().instant);
+        waiting.after_read = write.after_read;
+        let mut frame = Vec::new();
+        match core.pipeline_mut().route(&request, &mut frame) {
+            Route::Answered(done) => {
+                self.waiting.push(write.session, waiting.answered(frame, done.close));
+                self.answer_ready(core, write.session);
+                clients::close_ended(core, done.ended, Some(write.connection));
+            }
+            Route::Forward { upgrade_ms, refused } => {
+                if let Some(timeout_ms) = upgrade_ms {
+                    request_session(zab, write.session, timeout_ms);
+                }
+                waiting.refused = refused;
+                if write.op == OpCode::MULTI {
+                    waiting.create2s = create2s_of(request.body);
+                }
+                if write.op == OpCode::SYNC {
+                    let Ok(path) = decode_path(&mut Reader::new(request.body)) else {
+                        put_header_reply(&mut frame, write.xid, core.published().zxid(), ErrorCode::MARSHALLING_ERROR);
+                        self.waiting.push(write.session, waiting.answered(frame, false));
+                        return self.answer_ready(core, write.session);
+                    };
+                    self.waiting.push_sync(write.session, waiting, path.map(|path| path.into_owned()));
+                } else {
+                    self.waiting.push(write.session, waiting);
+                }
+                // There is no need to wait for an earlier `sync` of this client. Its response arrives before the
+                // commits of later writes, and reads in between see the state before those writes.
+                let (body, identities) = (Bytes::copy_from_slice(request.body), write.identities.to_vec());
+                zab.request(write.session, write.xid.0, write.op, body, identities);
+            }
+        }
+    }
+
+    /// Sends a `sync` for this server itself, in the name of `session`.
+    pub(super) fn send_own_sync(&mut self, zab: &mut Learner, session: SessionId) {
+        let mut path = Vec::new();
+        path.put_ustring(CONFIG_PATH);
+        zab.request(session, 0, OpCode::SYNC, path.into(), Vec::new());
+        self.waiting.push_own_sync();
+    }
+
+    /// Answers the oldest `sync`. Everything that the leader proposed before it has been applied. Returns whether it was
+    /// this server's own.
+    pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
+        match self.waiting.sync_done(core.pipeline().zxid()) {
+            Some(SessionId::NONE) => return true,
+            Some(session) => self.answer_ready(core, session),
+            None => {}
+        }
+        false
+    }
+
+    /// Call this before a committed record is applied. Ends the open segment if a read of the client waits for the
+    /// state before the record.
+    pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
+        let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
+        // A createSession that nobody waits for may begin the end of the session.
+        let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
+        if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
+            core.begin_write(waiting.connection, waiting.after_read);
+        }
+    }
+
+    /// Answers the local client that requested this transaction, and returns whether there was one. If the transaction
+    /// ends a session, closes its connection.
+    pub(super) fn answer_followed(&mut self, core: &mut Core, followed: &Followed<'_>) -> bool {
+        let session = followed.header.session;
+        if begins_end(&followed.header, &followed.txn) {
+            // The `closeSession` request is answered when the close is complete.
+            let asker = self.waiting.end_of(session).map(|waiting| waiting.connection);
+            clients::close_ended(core, followed.closed, asker);
+            return false;
+        }
+        let waiting = self.waiting.take_front(session, followed.header.cxid);
+        let answered = waiting.as_ref().map(|waiting| waiting.connection);
+        if let Some(waiting) = waiting {
+            reply_to(core, waiting, followed);
+            self.answer_ready(core, session);
+        }
+        clients::close_ended(core, followed.closed, answered);
+        if matches!(followed.txn, Txn::CloseSession { .. }) {
+            self.waiting.forget(session);
+        }
+        answered.is_some()
+    }
+
+    /// Moves the ready responses at the front of a session's queue to the open batch.
+    fn answer_ready(&mut self, core: &mut Core, session: SessionId) {
+        while let Some((waiting, answer)) = self.waiting.pop_answered(session) {
+            core.begin_write(waiting.connection, waiting.after_read);
+            let zxid = core.pipeline().zxid();
+            let frame = core.open_mut().put_frame(|frames| {
+                let start = frames.len();
+                frames.extend_from_slice(&answer.frame);
+                // Update the zxid of a delayed response, because the client has seen later zxids since it was encoded.
+                ReplyHeader::raise_zxid(&mut frames[start..], zxid);
+            });
+            let kind = if answer.close { ReplyKind::Last(frame) } else { ReplyKind::Answer(frame) };
+            core.reply(waiting.connection, kind);
+        }
+    }
+}
+
+/// Queues the response to a request that has become the transaction `followed`.
+fn reply_to(core: &mut Core, waiting: Waiting, followed: &Followed<'_>) {
+    let Waiting { connection, xid, op, sent, refused, create2s, .. } = waiting;
+    let (session, now) = (followed.header.session, core.now().instant);
+    if let Some(sent) = sent {
+        core.meter_mut().record_round_trip(now, sent);
+    }
+    if op == OpCode::CREATE_SESSION {
+        let kind = followed.created().map_or(ReplyKind::Refused, |created| ReplyKind::Opened {
+            session,
+            timeout_ms: created.timeout_ms,
+            password: created.password,
+        });
+        return core.reply(connection, kind);
+    }
+    let (awaiting, frame_start) = (Awaiting { session, xid, refused, create2s }, core.open().frames_len());
+    let answered = core.with_sink(|_, sink| answer_of(followed, &awaiting, sink.reply));
+    core.open_mut().reply_with_frame(connection, frame_start, answered.close);
+}
+
+/// Handshakes.
+impl Forwarding {
+    /// Creates or resumes a client's session, asking the leader unless the session is local.
+    pub(super) fn forward_connect(&mut self, core: &mut Core, zab: &mut Learner, connect: &Connect) {
+        let (connection, session, now) = (connect.connection, connect.session, core.now().instant);
+        if session == SessionId::NONE {
+            if core.pipeline().creates_local_sessions() {
+                return clients::open_local_session(core, connect);
+            }
+            let (session, timeout_ms) = core.pipeline_mut().ask_session(connect.timeout_ms, connection.owner());
+            self.waiting.push(session, Waiting::new(connection, Xid(0), OpCode::CREATE_SESSION).sent(now));
+            return request_session(zab, session, timeout_ms);
+        }
+        let Some(password) = connect.password else {
+            return core.reply(connection, ReplyKind::Refused);
+        };
+        match core.pipeline_mut().reopen_as_learner(now, session, &password, connect.timeout_ms, connection.owner()) {
+            LearnerReopened::Here(reopened) => clients::reply_reopened(core, connection, session, reopened),
+            LearnerReopened::AskLeader { timeout_ms } => {
+                // Stop forwarding requests from the old connection. The client may have sent newer ones through another
+                // server since.
+                self.waiting.moved(session, connection);
+                let returning = Returning { connection, timeout_ms, is_checked: true };
+                self.revalidating.entry(session).or_default().push_back(returning);
+                zab.revalidate(session, timeout_ms, None);
+            }
+            LearnerReopened::LetLeaderCheck { timeout_ms } => {
+                let returning = Returning { connection, timeout_ms, is_checked: false };
+                self.revalidating.entry(session).or_default().push_back(returning);
+                zab.revalidate(session, timeout_ms, Some(&password));
+            }
+        }
+    }
+
+    /// Removes the oldest client that waits for revalidation of this session.
+    fn take_returning(&mut self, session: SessionId) -> Option<Returning> {
+        let line = self.revalidating.get_mut(&session)?;
+        let oldest = line.pop_front();
+        if line.is_empty() {
+            self.revalidating.remove(&session);
+        }
+        oldest
+    }
+
+    /// The session stays alive, but the leader does not allow it here. Closes the connection, so that the client tries
+    /// another server.
+    pub(super) fn handle_withheld(&mut self, core: &mut Core, session: SessionId) {
+        let Some(Returning { connection, .. }) = self.take_returning(session) else { return };
+        if !self.revalidating.contains_key(&session) {
+            self.waiting.forget(session);
+        }
+        core.reply(connection, ReplyKind::Close);
+    }
+
+    /// Handles the leader's response to a session revalidation.
+    pub(super) fn handle_revalidated(&mut self, core: &mut Core, session: SessionId, is_valid: bool) {
+        let Some(Returning { connection, timeout_ms, is_checked }) = self.take_returning(session) else { return };
+        if !is_checked && !is_valid {
+            // Leave the session alone: it may be alive, with its real client connected here.
+            return core.reply(connection, ReplyKind::Refused);
+        }
+        if !is_checked {
+            self.waiting.moved(session, connection);
+        }
+        if is_valid || self.revalidating.contains_key(&session) {
+            // Drop the old connection's pending requests. Their responses may never arrive, and would block the new
+            // connection.
+            self.waiting.forget_requests(session);
+        } else {
+            // No closeSession will clean up this entry, and anybody can ask for sessions that never existed.
+            self.waiting.forget(session);
+        }
+        let now = core.now().instant;
+        let reopened = core.pipeline_mut().revalidated(now, session, timeout_ms, connection.owner(), is_valid);
+        clients::reply_reopened(core, connection, session, reopened);
+    }
+}

@@ -1,0 +1,16 @@
+//! The learner role: logs the leader's proposals, applies and publishes its commits, and forwards client writes to it.
+
+mod backlog;
+mod forwarding;
+mod reconfig;
+mod refusing;
+mod state;
+mod uplink;
+mod waiting;
+
+pub(super) use state::Following;
+#[cfg(test)]
+pub(super) use {
+    backlog::HELD_SLOW_BYTES,
+    state::{LONG_READ_PAUSE, SLOW_READ_PAUSE, STEP_READ_PAUSE},
+};

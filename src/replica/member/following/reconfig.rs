@@ -1,0 +1,142 @@
+//! A learner's part in a reconfiguration.
+
+use std::sync::Arc;
+
+use crate::ids::SessionId;
+use crate::quorum::Membership;
+use crate::replica::member::configurations::Configurations;
+use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::reconfiguring::{answer_or_leave, parse};
+use crate::zab::{Learner, LearnerPhase};
+
+/// Holds back the answer to a client's reconfiguration, and a planned step down, until the configuration is saved.
+#[derive(Default)]
+pub(super) struct Reconfiguration {
+    /// The session that asked for the reconfiguration that was committed last, if its client is this server's.
+    requested_by: Option<SessionId>,
+    /// Whether the open batch holds the answer to that client.
+    is_answer_open: bool,
+    /// Whether this server waits to hear that a quorum has saved a reconfiguration of its client.
+    awaits_quorum: bool,
+    leaves: Option<StepDown>,
+}
+
+impl Reconfiguration {
+    /// A local client's reconfiguration is committed, and its answer is in the open batch.
+    pub(super) const fn note_answer(&mut self, session: SessionId) {
+        self.requested_by = Some(session);
+        self.is_answer_open = true;
+    }
+
+    /// Call this when the open batch is launched. Returns whether it must wait for the configuration to be saved.
+    pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
+        std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum)
+    }
+
+    /// Call this when a configuration is activated. If a client of this learner asked for it, and the leader stays,
+    /// returns the session in whose name the caller must send a `sync`. The answer to the client waits for that `sync`.
+    ///
+    /// The leader answers it when a quorum has answered a later ping or acknowledged a later proposal. A later leader
+    /// could not tell.
+    pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
+        let session = self.requested_by.take().filter(|_| leader_stays);
+        self.awaits_quorum |= session.is_some();
+        session
+    }
+
+    /// The leader has answered that `sync`.
+    pub(super) fn end_quorum_wait(&mut self, cx: &mut Context<'_>) -> Step {
+        self.awaits_quorum = false;
+        self.finish_if_saved(cx)
+    }
+
+    /// Steps down after the configuration is saved and the client that asked for it has its answer.
+    pub(super) fn leave_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
+        self.leaves = Some(step_down);
+        self.finish_if_saved(cx)
+    }
+
+    pub(super) const fn is_leaving(&self) -> bool {
+        self.leaves.is_some()
+    }
+
+    /// Answers the client or steps down, if this server and a quorum have saved the configuration.
+    pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
+        if cx.configurations.is_saving() || self.awaits_quorum {
+            return Ok(());
+        }
+        self.is_answer_open = false;
+        answer_or_leave(cx, &mut self.leaves)
+    }
+}
+
+/// The leader proposes a configuration, with a transaction or with its NEWLEADER (`is_awaited`).
+pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u8], is_awaited: bool) -> Step {
+    if cx.is_reconfig_enabled() {
+        match parse(text) {
+            // Ignore an outdated reconfiguration received during catch-up. NEWLEADER's configuration always replaces
+            // the last seen one.
+            Some(membership) if !is_awaited && membership.version <= cx.configurations.active().version => {}
+            Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, Arc::new(membership)),
+            None => tracing::error!(
+                target: "ensemble",
+                text = %String::from_utf8_lossy(text), "leader proposed an invalid configuration"
+            ),
+        }
+    } else {
+        // Configurations before NEWLEADER may be outdated. NEWLEADER has the current one.
+        let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
+        if is_current && !can_keep(cx.configurations.active(), text) {
+            // An acknowledgement would mean that this server uses the new configuration.
+            cx.abstain();
+            return Err(StepDown::because(
+                "the ensemble was reconfigured, and reconfigEnabled is false on this server",
+            ));
+        }
+    }
+    // Synchronization resumes once all configurations are saved.
+    if is_awaited && !cx.configurations.is_saving() {
+        zab.configuration_saved(cx.now());
+    }
+    Ok(())
+}
+
+/// Whether this server can safely keep its own configuration. Without `reconfigEnabled` it does not save others (ZOOKEEPER-3829), and
+/// the operator keeps the files equal. Apache's server acknowledges a reconfiguration that it does not save. After a restart such
+/// servers can form a quorum of the old configuration and elect a second leader.
+fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
+    let theirs = parse(leaders_text);
+    if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {
+        return true;
+    }
+    let (text, version) = (String::from_utf8_lossy(leaders_text), theirs.map_or(0, |theirs| theirs.version));
+    if version <= own.version || !Membership::is_reconfiguration(version) {
+        tracing::warn!(
+            target: "ensemble",
+            %text, "the leader's configuration differs, keeping the one in zoo.cfg because reconfigEnabled is false"
+        );
+        return true;
+    }
+    tracing::error!(
+        target: "ensemble",
+        %text,
+        "the ensemble was reconfigured, and reconfigEnabled is false on this server, so it cannot take part; set \
+         reconfigEnabled=true on all servers and restart this one, or add the line version={version:x} to the members in its \
+         zoo.cfg if they are right"
+    );
+    false
+}
+
+/// An Apache leader whose data was wiped starts at epoch 1, while this server may have configuration files of later epochs.
+pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
+    let present = cx.configurations.active();
+    if cx.is_reconfig_enabled() && activated.version < present.version && !activated.same_members(present) {
+        tracing::error!(
+            target: "ensemble",
+            activated = format_args!("{:x}", activated.version),
+            present = format_args!("{:x}", present.version),
+            "ignoring a configuration from the leader that is older than this server's; data was wiped or restored without \
+             the configuration files: on all servers, remove the version from dynamicConfigFile and from the name of that file"
+        );
+    }
+}

@@ -1,0 +1,81 @@
+//! A member refuses to follow a leader whose state would replace its data with a history that does not contain it.
+//!
+//! If several members lost their disks, they may have elected a leader without data, and ZAB alone would delete the data of the next member
+//! that joins. So each history has an id ([`HistoryId`]), which members save with the data. If the leader's id differs, or this server was
+//! standalone until now, the member accepts only a whole snapshot from it, no single records ([`crate::zab::Learner`]). The snapshot shows
+//! whether it contains this member's data ([`View::loss_by`](crate::tree::View::loss_by)).
+//!
+//! Two unrelated histories can also meet in an election, when all servers start together. Then the votes have decided by epoch and length,
+//! so the member follows, and the storage keeps the replaced files. This does not apply to data of a standalone server: it has no epoch
+//! that a vote could compare.
+//!
+//! A member that has refused keeps its data, serves nobody, and takes no part in elections, so the others go on without it. From time
+//! to time it looks for a leader again, without a vote: the operator may have given the ensemble another state meanwhile.
+
+use crate::ids::{Epoch, HistoryId, Zxid};
+use crate::replica::member::advice::{discard_command, names};
+use crate::replica::member::context::{Context, StepDown};
+use crate::storage::epochs::EpochChange;
+use crate::tree::{Loss, Tree};
+use crate::zab::Learner;
+
+/// The leader's history id, to be saved with its data, or at once if this member has no data.
+pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
+    let leaders = zab.leaders_history();
+    let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
+    (is_taken_over && leaders != HistoryId::UNKNOWN).then_some(leaders)
+}
+
+/// Saves the leader's history id. It is normally saved with the epoch, but a member that rejoins within an epoch saves
+/// none.
+pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
+    let leaders = zab.leaders_history();
+    if leaders != HistoryId::UNKNOWN && leaders != cx.disk.epochs().history {
+        cx.disk.save_epochs(cx.core, EpochChange { history: Some(leaders), ..EpochChange::default() });
+    }
+}
+
+/// The local data that this snapshot would delete, if the leader has a different history.
+pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<Loss> {
+    zab.is_of_another_history().then(|| cx.core.pipeline().view().loss_by(state.view()))?
+}
+
+/// Whether this loss is a reason to refuse the leader.
+pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> bool {
+    let log_end = cx.core.log_end();
+    let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
+    // Members of one ensemble may have different ids if Apache's servers have led it. Then they share most znodes.
+    was_standalone || loss.survivors == 0 && !cx.handover.has_voted_for(zab.leader())
+}
+
+/// This member's data, if the leader has another history and an earlier epoch, so that it cannot even send its state.
+pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
+    let is_younger = zab.epoch() == Epoch(0)
+        && zab.leaders_history().contradicts(cx.disk.epochs().history)
+        && cx.core.log_end() > Zxid::ZERO;
+    let empty = is_younger.then(|| Tree::new(*cx.core.pipeline().tree().options()))?;
+    cx.core.pipeline().view().loss_by(empty.view())
+}
+
+/// Keeps the local data, logs instructions for the operator, and leaves the ensemble.
+pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDown {
+    cx.refusal.refuse(cx.now());
+    tracing::error!(
+        target: "ensemble",
+        leader = zab.leader().0, znodes = loss.znodes, last_zxid = %cx.core.log_end(),
+        folder = names(&cx.options.data_folders), missing_at_leader = loss.path,
+        "refused to follow the leader: its state does not contain this member's data, which would be lost"
+    );
+    tracing::error!(
+        target: "ensemble",
+        "to keep the data of this member: stop all members, move the data folders of the other members away, and start this \
+         member first"
+    );
+    tracing::error!(
+        target: "ensemble",
+        command = discard_command(&cx.options.data_folders),
+        "to discard the data of this member instead: stop it, run this command, and start it again"
+    );
+    cx.election.abstain();
+    StepDown::because("the leader's state does not contain this member's data")
+}

@@ -1,0 +1,520 @@
+//! [`Following`] connects the ZAB learner to the pipeline, the log and the leader's connection.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::backlog::Backlog;
+use super::forwarding::Forwarding;
+use super::reconfig::{self, Reconfiguration};
+use super::refusing;
+use super::uplink::Uplink;
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
+use crate::latency::Milestone;
+use crate::pipeline::{FollowError, Followed};
+use crate::replica::core::{ClientRequest, Core, Launch, clients};
+use crate::replica::event::{Event, Reloaded};
+use crate::replica::member::configurations::Configurations;
+use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::{doubt, reconfiguring, replacing};
+use crate::replica::message::{ConnectionId, EnsembleReport, Standing};
+use crate::storage::apache::{Limits, SnapReader};
+use crate::storage::epochs::EpochChange;
+use crate::time::{Instant, WallTime};
+use crate::wire::jute::Reader;
+use crate::wire::op::OpCode;
+use crate::wire::txn::TxnHeader;
+use crate::zab::{self, Learner, LearnerAction};
+
+/// Pause between 256 KiB reads while the backlog is large. A few megabytes per second still arrive, so the learner sees pings
+/// and notices a closed connection.
+pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
+
+/// Pause between reads while synchronization waits for the disk and the leader expects no response. Received data stays
+/// in memory, and the operation may take minutes.
+pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
+
+/// Pause between reads once half of that memory is in use. It ends when the disk operation completes.
+pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
+
+/// The state of a follower or observer.
+pub(crate) struct Following {
+    zab: Learner,
+    phase: Phase,
+    since: Instant,
+    uplink: Uplink,
+    backlog: Backlog,
+    /// Uncommitted proposals, not yet applied.
+    pending: VecDeque<(Zxid, Bytes)>,
+    forwarding: Forwarding,
+    reconfiguration: Reconfiguration,
+    /// Pings of the leader that wait until a configuration is saved.
+    unanswered_pings: u32,
+    /// Records that are not yet durable: the last zxid, creation time and length of each run with equal times.
+    unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
+}
+
+enum Phase {
+    /// Connects to the leader and takes over its history.
+    Synchronizing {
+        /// DIFF, TRUNC or SNAP, for the log message.
+        by: &'static str,
+    },
+    /// Serves clients.
+    Serving {
+        /// When the log is durable up to this zxid, the history is no longer in doubt.
+        proves_at: Option<Zxid>,
+    },
+}
+
+/// The beginning and the end of the role.
+impl Following {
+    /// Starts following after an election.
+    pub(crate) fn start(cx: &mut Context<'_>, options: zab::Options, leader: ServerId, is_observer: bool) -> Self {
+        let (now, epochs) = (cx.now(), cx.disk.epochs());
+        let (dial, pause) = (cx.handover.take_dial(), cx.backoff.pause_before_dial(cx.options));
+        Self {
+            zab: Learner::new(options, now, is_observer, leader, epochs.accepted, epochs.current, cx.core.log_end()),
+            phase: Phase::Synchronizing { by: "DIFF" },
+            since: now,
+            uplink: Uplink::connect(cx.core, dial, leader, pause, cx.options.packet_bytes_max),
+            backlog: Backlog::default(),
+            pending: VecDeque::new(),
+            forwarding: Forwarding::default(),
+            reconfiguration: Reconfiguration::default(),
+            unanswered_pings: 0,
+            unacknowledged: VecDeque::new(),
+        }
+    }
+
+    /// Starts serving clients. The leader's initial history is durable here and on a quorum.
+    fn serve(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
+        let proves_at = cx.disk.epochs().in_doubt.then(|| self.zab.appended());
+        let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
+            panic!("a learner starts serving once");
+        };
+        // The leader finished sending its snapshot before the ACK of NEWLEADER, and thus before UPTODATE.
+        cx.core.pipeline_mut().end_fuzzy();
+        cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
+        reconfiguring::write_config_znode(cx);
+        cx.core.publish_head();
+        cx.note_serving(epoch);
+        cx.refusal.clear();
+        self.zab.renew_lease(cx.now());
+        if proves_at.is_none() {
+            self.zab.history_is_proven();
+        }
+        tracing::info!(
+            target: "ensemble",
+            epoch = epoch.0, zxid = %cx.core.published().zxid(), leader = self.zab.leader().0,
+            observer = self.zab.is_observer(), synchronised_by = by, "this server follows"
+        );
+        cx.core.announce(self.standing());
+        refusing::save_leaders_history(&self.zab, cx);
+        self.end_doubt_if_proven(cx);
+    }
+
+    /// Removes the mark, so that this member votes, if everything that came before UPTODATE is durable.
+    fn end_doubt_if_proven(&mut self, cx: &mut Context<'_>) {
+        if let Phase::Serving { proves_at } = &mut self.phase
+            && proves_at.take_if(|at| cx.core.log_durable() >= *at).is_some()
+        {
+            tracing::info!(target: "ensemble", "received the leader's history, voting from now on");
+            doubt::save_mark(cx, false);
+        }
+    }
+
+    /// Steps down if a reconfiguration requires it.
+    pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
+        if self.reconfiguration.is_leaving() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
+    }
+
+    /// Reconnects to the same leader, without an election, to request a snapshot because its records do not match the
+    /// local history.
+    ///
+    /// A follower that hides its history does not count towards the quorum that establishes an epoch. This leader
+    /// already has that quorum, but a newly elected one might need this server for it. In seed 452268 of the simulator
+    /// two members were left. Attempts failed alternately because this one hid its history and because it did not.
+    pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
+        cx.handover.request_snapshot_from(self.zab.leader());
+        StepDown::because(format!("{why}: requesting a snapshot"))
+    }
+
+    /// Ends the role. `why` and `next` are for the log message.
+    pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
+        let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
+        tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following, {next}");
+        if !self.is_serving() {
+            cx.backoff.count_failed_join();
+        }
+        self.uplink.hang_up(cx.core);
+        // Some unlogged records may already be applied, because a quorum can commit without this server.
+        self.backlog.append_all(cx.core);
+        let log_end = cx.core.log_end();
+        for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
+            if let Err(error) = apply_silently(cx.core, &record) {
+                panic!("transaction {zxid} was logged by this server and cannot be applied: {error}");
+            }
+            add_to_history(cx, zxid, record);
+        }
+    }
+}
+
+/// Queries.
+impl Following {
+    pub(crate) const fn is_serving(&self) -> bool {
+        matches!(self.phase, Phase::Serving { .. })
+    }
+
+    pub(crate) const fn standing(&self) -> Standing {
+        match self.phase {
+            Phase::Synchronizing { .. } => Standing::Looking,
+            Phase::Serving { .. } if self.zab.is_observer() => Standing::Observing,
+            Phase::Serving { .. } => Standing::Following,
+        }
+    }
+
+    /// The end of the lease that the leader has confirmed.
+    pub(crate) fn lease(&self) -> Option<Instant> {
+        self.is_serving().then(|| self.zab.serves_until())
+    }
+
+    pub(crate) fn timer(&self) -> Option<Instant> {
+        self.zab.timer().into_iter().chain(self.uplink.timer()).min()
+    }
+
+    /// Whether this session has requests that wait for the leader.
+    pub(crate) fn owes_answers(&self, session: SessionId) -> bool {
+        self.forwarding.owes_answers(session)
+    }
+
+    /// Whether any of the leader's records wait for log space.
+    pub(crate) fn has_held(&self) -> bool {
+        self.backlog.held_len() > 0
+    }
+
+    /// Back-pressure: the pause between reads from the leader.
+    pub(crate) fn read_pause(&self) -> Duration {
+        if self.zab.is_nearly_overfull() {
+            LONG_READ_PAUSE
+        } else if self.zab.is_full() {
+            STEP_READ_PAUSE
+        } else if self.backlog.is_far_behind() {
+            SLOW_READ_PAUSE
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    pub(crate) fn complete_report(&self, report: EnsembleReport) -> EnsembleReport {
+        let pending_syncs = self.forwarding.pending_syncs() as u64;
+        EnsembleReport { leader: Some(self.zab.leader()), pending_syncs, ..report }
+    }
+}
+
+/// Events.
+impl Following {
+    pub(crate) fn tick(&mut self, core: &mut Core) {
+        self.uplink.tick(core, self.zab.leader());
+        self.zab.tick(core.now().instant);
+    }
+
+    /// This process was suspended until `now`.
+    pub(crate) fn handle_wake_up(&mut self, now: Instant) {
+        self.zab.renew_lease(now);
+    }
+
+    /// Handles an event of the leader's connection. Ignores other events, such as late ones from earlier connections.
+    pub(crate) fn handle_leader_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
+        match event {
+            Event::LeaderConnected(dial) if self.uplink.is(dial) => self.zab.connected(cx.now()),
+            Event::LeaderLost(dial) if self.uplink.is(dial) => self.zab.closed(),
+            Event::LeaderBytes(dial, bytes) if self.uplink.is(dial) => {
+                self.uplink.receive(&bytes);
+                while self.uplink.deliver_next(&mut self.zab, cx.now())? {
+                    self.drive(cx)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn handle_request(&mut self, core: &mut Core, bodies: &[u8], request: &ClientRequest) {
+        let now = core.now().instant;
+        match request {
+            _ if !self.is_serving() => core.turn_away(request.connection()),
+            ClientRequest::Connect(connect) => {
+                if !clients::close_if_ahead(core, connect, Zxid::new(self.zab.epoch(), 0)) {
+                    core.meter_mut().record_forwarded(now, connect.handed);
+                    self.forwarding.forward_connect(core, &mut self.zab, connect);
+                }
+            }
+            ClientRequest::Write(write) => {
+                core.meter_mut().record_forwarded(now, write.handed);
+                self.forwarding.forward_write(core, &mut self.zab, bodies, write);
+            }
+        }
+    }
+
+    pub(crate) fn handle_durable(&mut self, cx: &mut Context<'_>, through: Zxid) {
+        let now = cx.core.now();
+        while let Some((_, made, count)) = self.unacknowledged.pop_front_if(|(last, ..)| *last <= through) {
+            cx.core.meter_mut().record_remote(Milestone::Acknowledged, now.wall, made, count);
+        }
+        self.zab.durable(now.instant, through);
+        self.end_doubt_if_proven(cx);
+    }
+
+    /// Appends as many waiting records as fit, after the log has reported its space.
+    pub(crate) fn append_held(&mut self, core: &mut Core) {
+        self.backlog.append_held(core);
+    }
+
+    pub(crate) fn handle_epochs_saved(&mut self, cx: &Context<'_>) {
+        let epochs = cx.disk.epochs();
+        if self.is_serving() && !epochs.in_doubt {
+            self.zab.history_is_proven();
+        }
+        self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
+    }
+
+    pub(crate) fn handle_truncated(&mut self, now: Instant, end: Zxid) {
+        self.zab.truncated(now, end);
+    }
+
+    pub(crate) fn handle_installed(&mut self, now: Instant, zxid: Zxid) {
+        self.zab.snapshot_installed(now, zxid);
+    }
+
+    /// Continues with everything that waited for the configurations to be saved.
+    pub(crate) fn handle_configurations_saved(&mut self, cx: &mut Context<'_>) -> Step {
+        self.zab.configuration_saved(cx.now());
+        self.answer_pings(cx.core);
+        self.reconfiguration.finish_if_saved(cx)
+    }
+
+    /// Closes the open batch, which holds responses and applied transactions but no log records.
+    pub(crate) fn launch(&mut self, core: &mut Core, configurations: &Configurations) {
+        let awaits_configuration = self.reconfiguration.take_open_answer(configurations);
+        core.launch(Launch { takes_writes: self.is_serving(), awaits_configuration });
+    }
+
+    /// Flushes the buffered packets to the leader and the buffered records to the log.
+    pub(crate) fn flush(&mut self, core: &mut Core) -> Step {
+        self.uplink.flush(core);
+        if self.backlog.flush(core, self.is_serving()) {
+            Ok(())
+        } else {
+            Err(StepDown::because("replication backlog too large: local disk is full or too slow"))
+        }
+    }
+}
+
+/// The actions of the ZAB learner.
+impl Following {
+    /// Performs all pending actions.
+    pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
+        while let Some(action) = self.zab.poll() {
+            self.perform(cx, action)?;
+        }
+        Ok(())
+    }
+
+    fn perform(&mut self, cx: &mut Context<'_>, action: LearnerAction) -> Step {
+        match action {
+            LearnerAction::SaveEpochs { accepted, current } => {
+                let history = refusing::history_to_save(&self.zab, cx, current);
+                cx.disk.save_epochs(cx.core, EpochChange { accepted, current, in_doubt: None, history });
+            }
+            LearnerAction::Send(packet) => self.uplink.send(&packet),
+            LearnerAction::Append(zxid, record) => {
+                self.backlog.push(zxid, &record);
+                self.measure_proposed(cx.core, zxid, &record);
+                self.pending.push_back((zxid, record));
+            }
+            LearnerAction::Commit(through) => self.apply_committed(cx, through)?,
+            LearnerAction::ConfigurationSeen { text, is_awaited } => {
+                reconfig::handle_proposed(&mut self.zab, cx, &text, is_awaited)?;
+            }
+            LearnerAction::ConfigurationActivated { text, designated } => self.activate(cx, &text, designated)?,
+            LearnerAction::Truncate { to } => {
+                self.note_synchronization("TRUNC");
+                cx.disk.truncate(cx.core, to);
+            }
+            LearnerAction::ReceiveSnapshot { zxid } => {
+                self.note_synchronization("SNAP");
+                let options = *cx.core.pipeline().tree().options();
+                self.uplink.begin_snapshot(SnapReader::new(options, zxid, Limits::default()));
+            }
+            LearnerAction::InstallSnapshot { zxid } => self.install_received(cx, zxid)?,
+            LearnerAction::Serving { epoch } => self.serve(cx, epoch),
+            LearnerAction::SyncDone => {
+                if self.forwarding.answer_sync(cx.core) {
+                    self.reconfiguration.end_quorum_wait(cx)?;
+                }
+            }
+            LearnerAction::Revalidated { session, valid } => {
+                self.forwarding.handle_revalidated(cx.core, session, valid)
+            }
+            LearnerAction::Withheld { session } => self.forwarding.handle_withheld(cx.core, session),
+            LearnerAction::MovedAway { session } => {
+                if let Some(owner) = cx.core.pipeline().owner_here(session) {
+                    clients::tell_moved(cx.core, ConnectionId::of(owner));
+                }
+            }
+            LearnerAction::TouchesWanted => {
+                self.unanswered_pings += 1;
+                if !cx.configurations.is_saving() {
+                    self.answer_pings(cx.core);
+                }
+            }
+            LearnerAction::Abandon { why, want_snapshot: true } => return Err(self.request_snapshot(cx, &why)),
+            LearnerAction::Abandon { why, want_snapshot: false } => {
+                return Err(match refusing::loss_to_younger(&self.zab, cx) {
+                    Some(loss) => refusing::refuse(&self.zab, cx, &loss),
+                    None => StepDown::because(why),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    const fn note_synchronization(&mut self, kind: &'static str) {
+        if let Phase::Synchronizing { by } = &mut self.phase {
+            *by = kind;
+        }
+    }
+
+    /// Records the arrival of a proposal. Observers receive only committed transactions, which do not count.
+    fn measure_proposed(&mut self, core: &mut Core, zxid: Zxid, record: &[u8]) {
+        if self.standing() != Standing::Following {
+            return;
+        }
+        let Ok(TxnHeader { time: made, .. }) = TxnHeader::decode(&mut Reader::new(record)) else { return };
+        let now = core.now().wall;
+        core.meter_mut().record_remote(Milestone::Proposed, now, made, 1);
+        match self.unacknowledged.back_mut() {
+            Some((last, time, count)) if *time == made => (*last, *count) = (zxid, *count + 1),
+            _ => self.unacknowledged.push_back((zxid, made, 1)),
+        }
+    }
+
+    /// Answers the leader's pings. An answer also confirms that this server has saved every configuration it was sent before.
+    fn answer_pings(&mut self, core: &mut Core) {
+        for _ in 0..std::mem::take(&mut self.unanswered_pings) {
+            self.zab.touches(&core.pipeline_mut().take_touched());
+        }
+    }
+
+    /// Installs a completely received snapshot, unless it is invalid or must be refused.
+    fn install_received(&mut self, cx: &mut Context<'_>, zxid: Zxid) -> Step {
+        let received = self.uplink.take_snapshot().expect("the learner installs what it has received");
+        let (tree, sessions) =
+            received.finish().map_err(|error| StepDown::because(format!("invalid snapshot from leader: {error}")))?;
+        match refusing::loss_by(&self.zab, cx, &tree) {
+            Some(loss) if refusing::must_not_lose(&self.zab, cx, &loss) => Err(refusing::refuse(&self.zab, cx, &loss)),
+            loss => {
+                let is_foreign = loss.is_some_and(|loss| loss.survivors == 0);
+                replacing::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign);
+                Ok(())
+            }
+        }
+    }
+
+    /// Applies the pending records up to `through`.
+    fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
+        while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
+            let applied = match self.phase {
+                Phase::Synchronizing { .. } => apply_silently(cx.core, &record),
+                Phase::Serving { .. } => self.apply_and_answer(cx.core, &record),
+            };
+            if let Err(error) = applied {
+                return Err(StepDown::because(format!("transaction {zxid} of the leader cannot be applied: {error}")));
+            }
+            add_to_history(cx, zxid, record);
+        }
+        Ok(())
+    }
+
+    /// Applies a record to the newest state, and queues its responses and watch events.
+    fn apply_and_answer(&mut self, core: &mut Core, record: &[u8]) -> Result<(), FollowError> {
+        let now = core.now();
+        self.forwarding.prepare_segment(core, record);
+        let followed = core.with_sink(|pipeline, sink| pipeline.follow(now.instant, record, sink.changes))?;
+        log_if_mismatch(&followed);
+        core.open_mut().note_applied();
+        core.meter_mut().count_followed(now.wall, followed.header.time);
+        if self.forwarding.answer_followed(core, &followed) && followed.header.op == OpCode::RECONFIG {
+            self.reconfiguration.note_answer(followed.header.session);
+        }
+        if followed.withdraws_key {
+            clients::close_users_of_key(core);
+        }
+        Ok(())
+    }
+
+    /// Activates a configuration on the leader's instruction.
+    fn activate(&mut self, cx: &mut Context<'_>, text: &[u8], designated: Option<ServerId>) -> Step {
+        let Some(membership) = reconfiguring::parse(text).map(Arc::new) else { return Ok(()) };
+        reconfig::log_if_older(cx, &membership);
+        let before = cx.configurations.activate(cx.core, cx.election, &membership);
+        let leader = self.zab.leader();
+        if let Some(session) = self.reconfiguration.begin_quorum_wait(designated == Some(leader)) {
+            self.forwarding.send_own_sync(&mut self.zab, session);
+        }
+        let Some(before) = before else { return Ok(()) };
+        // An unlisted server is a non-voting follower.
+        let observes = membership.members.get(&cx.options.my_id).is_some_and(|member| !member.is_participant());
+        let is_same_leader = match designated {
+            Some(designated) => designated == leader,
+            None => reconfiguring::is_same_leader(leader, &before, &membership),
+        };
+        if is_same_leader && observes == self.zab.is_observer() {
+            return Ok(());
+        }
+        cx.handover.designate(designated);
+        let step_down = StepDown::because("the ensemble was reconfigured: new leader or new role");
+        if designated.is_none() {
+            // The server has no clients yet.
+            return Err(step_down);
+        }
+        // First answer the client that asked for it, if possible.
+        if !cx.core.open().is_empty() {
+            self.launch(cx.core, cx.configurations);
+        }
+        self.reconfiguration.leave_when_saved(cx, step_down)
+    }
+}
+
+/// Applies a record to the newest state while this server has no clients to tell.
+fn apply_silently(core: &mut Core, record: &[u8]) -> Result<(), FollowError> {
+    let now = core.now().instant;
+    log_if_mismatch(&core.pipeline_mut().follow(now, record, &mut Vec::new())?);
+    Ok(())
+}
+
+fn log_if_mismatch(followed: &Followed<'_>) {
+    if let Some(mismatch) = &followed.mismatch {
+        tracing::error!(
+            target: "ensemble",
+            zxid = %mismatch.zxid, expected = mismatch.expected, actual = mismatch.actual,
+            "tree digest differs from the leader's after this transaction"
+        );
+    }
+}
+
+fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: Bytes) {
+    cx.history.push(zxid, record);
+    cx.stats.count_commit();
+}
+
+#[cfg(test)]
+impl Following {
+    /// The number and the bytes of the batches that wait for log space.
+    pub(crate) fn held(&self) -> (usize, u64) {
+        (self.backlog.held_len(), self.backlog.held_bytes())
+    }
+}

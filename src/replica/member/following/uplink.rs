@@ -1,0 +1,125 @@
+//! A learner's connection to its leader: splits its bytes into packets and snapshots, and buffers the packets for it.
+
+use std::time::Duration;
+
+use crate::ids::ServerId;
+use crate::replica::core::Core;
+use crate::replica::event::{Action, DialId};
+use crate::replica::member::context::StepDown;
+use crate::storage::apache::{Pushed, SnapReader};
+use crate::time::Instant;
+use crate::wire::quorum::{PacketReader, QuorumPacket};
+use crate::zab::Learner;
+
+/// One attempt to follow a leader.
+pub(super) struct Uplink {
+    dial: DialId,
+    /// Backoff: the earliest time to connect. `None` once the connection is requested.
+    dial_at: Option<Instant>,
+    reader: PacketReader,
+    /// The snapshot being received. While there is one, the bytes are not packets.
+    receiving: Option<Box<SnapReader>>,
+    /// The complete snapshot, until it is installed.
+    received: Option<Box<SnapReader>>,
+    /// Bytes to send at the end of the turn.
+    out: Vec<u8>,
+}
+
+impl Uplink {
+    /// Connects to the leader, at once or after a `pause`.
+    pub(super) fn connect(
+        core: &mut Core,
+        dial: DialId,
+        leader: ServerId,
+        pause: Option<Duration>,
+        packet_bytes_max: usize,
+    ) -> Self {
+        if pause.is_none() {
+            core.emit(Action::Dial(dial, leader));
+        }
+        Self {
+            dial,
+            dial_at: pause.map(|pause| core.now().instant + pause),
+            reader: PacketReader::new(packet_bytes_max),
+            receiving: None,
+            received: None,
+            out: Vec::new(),
+        }
+    }
+
+    /// Whether an event with this id belongs to this connection.
+    pub(super) fn is(&self, dial: DialId) -> bool {
+        self.dial == dial
+    }
+
+    /// When the pause before connecting ends.
+    pub(super) const fn timer(&self) -> Option<Instant> {
+        self.dial_at
+    }
+
+    /// Connects if the pause is over.
+    pub(super) fn tick(&mut self, core: &mut Core, leader: ServerId) {
+        if self.dial_at.take_if(|at| core.now().instant >= *at).is_some() {
+            core.emit(Action::Dial(self.dial, leader));
+        }
+    }
+
+    pub(super) fn hang_up(self, core: &mut Core) {
+        if self.dial_at.is_none() {
+            core.emit(Action::HangUp(self.dial));
+        }
+    }
+
+    pub(super) fn receive(&mut self, bytes: &[u8]) {
+        self.reader.push(bytes);
+    }
+
+    /// Gives ZAB the next packet, or the end of a snapshot. Returns false if more bytes are needed for that.
+    pub(super) fn deliver_next(&mut self, zab: &mut Learner, now: Instant) -> Result<bool, StepDown> {
+        let Some(snapshot) = &mut self.receiving else {
+            return match self.reader.next_packet() {
+                Ok(Some(packet)) => {
+                    zab.packet(now, packet);
+                    Ok(true)
+                }
+                Ok(None) => Ok(false),
+                Err(error) => Err(StepDown::because(format!("malformed packet from leader: {error}"))),
+            };
+        };
+        let bytes = self.reader.take_rest();
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        zab.heard(now);
+        match snapshot.push(&bytes) {
+            Ok(Pushed::More) => Ok(false),
+            Ok(Pushed::Complete { used }) => {
+                self.reader.push(&bytes[used..]);
+                self.received = self.receiving.take();
+                zab.snapshot_received(now);
+                Ok(true)
+            }
+            Err(error) => Err(StepDown::because(format!("cannot read snapshot from leader: {error}"))),
+        }
+    }
+
+    /// The next bytes are a snapshot for this reader.
+    pub(super) fn begin_snapshot(&mut self, reader: SnapReader) {
+        self.receiving = Some(Box::new(reader));
+    }
+
+    pub(super) const fn take_snapshot(&mut self) -> Option<Box<SnapReader>> {
+        self.received.take()
+    }
+
+    /// Buffers a packet until the next flush.
+    pub(super) fn send(&mut self, packet: &QuorumPacket) {
+        packet.encode(&mut self.out);
+    }
+
+    pub(super) fn flush(&mut self, core: &mut Core) {
+        if !self.out.is_empty() {
+            core.emit(Action::ToLeader(self.dial, std::mem::take(&mut self.out)));
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Per-session queues of the requests that a learner has forwarded to the leader.
+//!
+//! A write returns as a committed transaction with the request's session and cxid. A `sync` returns as a SYNC packet,
+//! in the order sent. Only the request at the front of a queue is answered. So a client gets its responses in request
+//! order, regardless of the order of the leader's responses (Apache's `CommitProcessor`).
+
+use std::collections::{HashMap, VecDeque};
+
+use foldhash::fast::FixedState;
+
+use crate::ids::{SessionId, Zxid};
+use crate::replica::message::ConnectionId;
+use crate::time::Instant;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::header::Xid;
+use crate::wire::jute::Put;
+use crate::wire::op::OpCode;
+use crate::wire::response::put_reply;
+
+/// A pending request.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    pub(super) connection: ConnectionId,
+    pub(super) xid: Xid,
+    /// [`OpCode::CREATE_SESSION`] stands for the handshake.
+    pub(super) op: OpCode,
+    /// Whether reads of the session wait for the state before this write.
+    pub(super) after_read: bool,
+    /// When it went to the leader, if it did.
+    pub(super) sent: Option<Instant>,
+    /// The error to return, if this server knows a more precise one than the leader.
+    pub(super) refused: Option<ErrorCode>,
+    /// For a multi: see [`create2s`](crate::wire::multi::create2s).
+    pub(super) create2s: Vec<u32>,
+    /// The response, if it is ready and only waits for earlier requests.
+    answer: Option<Answer>,
+}
+
+/// An answer that waits for its turn.
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) frame: Vec<u8>,
+    /// Whether to close the connection after this response.
+    pub(super) close: bool,
+}
+
+impl Waiting {
+    pub(super) fn new(connection: ConnectionId, xid: Xid, op: OpCode) -> Self {
+        Self { connection, xid, op, after_read: false, sent: None, refused: None, create2s: Vec::new(), answer: None }
+    }
+
+    /// Records when the request was forwarded.
+    pub(super) fn sent(mut self, now: Instant) -> Self {
+        self.sent = Some(now);
+        self
+    }
+
+    /// Attaches a locally produced response.
+    pub(super) fn answered(mut self, frame: Vec<u8>, close: bool) -> Self {
+        self.answer = Some(Answer { frame, close });
+        self
+    }
+}
+
+/// A pending `sync`.
+#[derive(Debug)]
+struct Sync {
+    session: SessionId,
+    connection: ConnectionId,
+    xid: Xid,
+    /// Echoed in the response.
+    path: Option<String>,
+}
+
+/// Placeholder connection for this server's own requests.
+const NOBODY: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 0 };
+
+/// The pending requests of all sessions.
+#[derive(Default)]
+pub(super) struct WaitingLines {
+    lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
+    /// The newest connection of each session resumed on this server, kept until the session ends.
+    newest: HashMap<SessionId, ConnectionId, FixedState>,
+    /// Pending `sync` requests in the order sent.
+    syncs: VecDeque<Sync>,
+}
+
+impl WaitingLines {
+    pub(super) fn push(&mut self, session: SessionId, waiting: Waiting) {
+        self.lines.entry(session).or_default().push_back(waiting);
+    }
+
+    /// Queues a client's `sync`. The response echoes `path`.
+    pub(super) fn push_sync(&mut self, session: SessionId, waiting: Waiting, path: Option<String>) {
+        self.syncs.push_back(Sync { session, connection: waiting.connection, xid: waiting.xid, path });
+        self.push(session, waiting);
+    }
+
+    /// Queues this server's own `sync`, in order with those of clients.
+    pub(super) fn push_own_sync(&mut self) {
+        self.syncs.push_back(Sync { session: SessionId::NONE, connection: NOBODY, xid: Xid(0), path: None });
+    }
+
+    /// Records a session's new connection. Requests on older connections are rejected from now on.
+    pub(super) fn moved(&mut self, session: SessionId, connection: ConnectionId) {
+        self.newest.insert(session, connection);
+    }
+
+    /// Whether the session was resumed on a different connection.
+    pub(super) fn has_moved(&self, session: SessionId, connection: ConnectionId) -> bool {
+        self.newest.get(&session).is_some_and(|newest| *newest != connection)
+    }
+
+    /// How many `sync` requests wait.
+    pub(super) fn syncs(&self) -> usize {
+        self.syncs.len()
+    }
+
+    /// Completes the oldest `sync`, with everything up to `zxid` applied. Returns its session, or [`SessionId::NONE`]
+    /// for this server's own.
+    pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SessionId> {
+        let Sync { session, connection, xid, path } = self.syncs.pop_front()?;
+        if session == SessionId::NONE {
+            return Some(session);
+        }
+        let waiting = self.lines.get_mut(&session)?.iter_mut().find(|waiting| {
+            waiting.op == OpCode::SYNC
+                && (waiting.xid, waiting.connection) == (xid, connection)
+                && waiting.answer.is_none()
+        })?;
+        let mut frame = Vec::new();
+        put_reply(&mut frame, xid, zxid, |out| out.put_buffer(path.as_deref().map(str::as_bytes)));
+        waiting.answer = Some(Answer { frame, close: false });
+        Some(session)
+    }
+
+    /// The request that produced this transaction, if it is at the front of the session's queue.
+    pub(super) fn front(&self, session: SessionId, cxid: i32) -> Option<&Waiting> {
+        let front = self.lines.get(&session)?.front()?;
+        (front.answer.is_none() && front.op != OpCode::SYNC && front.xid.0 == cxid).then_some(front)
+    }
+
+    /// Removes and returns what [`Self::front`] finds.
+    pub(super) fn take_front(&mut self, session: SessionId, cxid: i32) -> Option<Waiting> {
+        self.front(session, cxid)?;
+        self.pop(session)
+    }
+
+    /// The session's pending `closeSession`, if any.
+    pub(super) fn end_of(&self, session: SessionId) -> Option<&Waiting> {
+        self.lines.get(&session)?.iter().find(|waiting| waiting.op == OpCode::CLOSE_SESSION)
+    }
+
+    /// Removes the session's oldest request.
+    fn pop(&mut self, session: SessionId) -> Option<Waiting> {
+        let line = self.lines.get_mut(&session)?;
+        let front = line.pop_front();
+        if line.is_empty() {
+            self.lines.remove(&session);
+        }
+        front
+    }
+
+    /// Whether this session waits for anything.
+    pub(super) fn has_line(&self, session: SessionId) -> bool {
+        self.lines.contains_key(&session)
+    }
+
+    /// Removes the session's oldest request if its response is ready.
+    pub(super) fn pop_answered(&mut self, session: SessionId) -> Option<(Waiting, Answer)> {
+        let answer = self.lines.get_mut(&session)?.front_mut()?.answer.take()?;
+        Some((self.pop(session)?, answer))
+    }
+
+    /// Drops the session's pending requests, but remembers its newest connection.
+    pub(super) fn forget_requests(&mut self, session: SessionId) {
+        self.lines.remove(&session);
+    }
+
+    /// Drops a session that will get no more responses. Its syncs stay queued, so that later SYNC packets still match.
+    pub(super) fn forget(&mut self, session: SessionId) {
+        self.lines.remove(&session);
+        self.newest.remove(&session);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SESSION: SessionId = SessionId(7);
+    const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 1, generation: 1 };
+
+    fn waiting(xid: i32, op: OpCode) -> Waiting {
+        Waiting::new(CONNECTION, Xid(xid), op)
+    }
+
+    /// ZOOKEEPER-1863, ZOOKEEPER-4537: every request is answered, in request order, whichever response is ready first.
+    #[test]
+    fn zookeeper_1863_4537_answers_go_out_in_the_order_of_the_requests() {
+        let mut lines = WaitingLines::default();
+        lines.push(SESSION, waiting(1, OpCode::SET_DATA));
+        lines.push_sync(SESSION, waiting(2, OpCode::SYNC), Some("/a".to_owned()));
+        lines.push(SESSION, waiting(3, OpCode::SET_DATA));
+        lines.push(SESSION, waiting(4, OpCode::SET_DATA).answered(b"four".to_vec(), false));
+        // The sync is back before the write that was sent before it.
+        assert_eq!(lines.sync_done(Zxid(9)), Some(SESSION));
+        assert!(lines.pop_answered(SESSION).is_none());
+        assert!(lines.front(SESSION, 3).is_none(), "a transaction of a later request answers nothing now");
+        assert_eq!(lines.front(SESSION, 1).map(|waiting| waiting.xid), Some(Xid(1)));
+        lines.pop(SESSION);
+        let (answered, _) = lines.pop_answered(SESSION).expect("the sync is next");
+        assert_eq!(answered.xid, Xid(2));
+        assert!(lines.pop_answered(SESSION).is_none(), "3 is not answered");
+        assert_eq!(lines.front(SESSION, 3).map(|waiting| waiting.xid), Some(Xid(3)));
+        lines.pop(SESSION);
+        assert_eq!(lines.pop_answered(SESSION).map(|(_, answer)| answer.frame), Some(b"four".to_vec()));
+        assert!(lines.pop_answered(SESSION).is_none());
+    }
+}

@@ -1,0 +1,117 @@
+//! A leader with a full disk steps down, so that a member with free space can be elected.
+//!
+//! No timeout would remove such a leader: it proposes nothing, while reads, pings and sessions keep working. It steps
+//! down only if its followers form a quorum without it.
+//!
+//! A voter with a full disk sits out the election for a while after it stops leading or following. Otherwise it would
+//! often win with the newest history or the highest id, or elect a leader that it then cannot follow.
+//!
+//! Whether another member has space is unknown until it leads. If all share one full disk, they step down in turn, at
+//! growing intervals.
+
+use std::time::Duration;
+
+use super::options::MemberOptions;
+use crate::time::Instant;
+
+/// Ticks with a full disk before a leader first steps down. Each further time, the wait grows by the factor, up to the
+/// maximum.
+const PATIENCE_TICKS: u32 = 2;
+const PATIENCE_FACTOR: u32 = 4;
+const PATIENCE_TICKS_MAX: u32 = 512;
+
+/// Ticks that a member first sits out an election: enough for the others to finish, and a short delay if they need its
+/// vote. The time doubles until the member serves again, up to twice `initLimit`. That is how long a leader elected
+/// with its vote would wait for it.
+const ABSTENTION_TICKS: u32 = 2;
+/// Minimum time to sit out, as a multiple of `finalizeWait`. With short ticks the election would otherwise still be
+/// running, and a returning member with the highest id would win (seed 1019931 of the simulator).
+const ABSTENTION_ELECTIONS: u32 = 5;
+
+/// Ticks that a member stays out of the ensemble after running out of memory.
+const MEMORY_TICKS: u32 = 2;
+
+/// Backoff state for a full disk or memory.
+#[derive(Debug, Default)]
+pub(crate) struct FullDisk {
+    /// When the disk became full.
+    since: Option<Instant>,
+    /// How often this server has stepped down as leader since then.
+    step_downs: u32,
+    /// Elections sat out since this server last served clients.
+    abstained: u32,
+    /// Until when this server sits out elections.
+    abstains_until: Option<Instant>,
+    /// Until when this server stays out of the ensemble for lack of memory.
+    lacks_memory_until: Option<Instant>,
+    /// The abstention is due only to a full log, and ends when the log has space.
+    is_for_log: bool,
+}
+
+impl FullDisk {
+    /// Records whether the log is out of space.
+    pub(super) fn note_log(&mut self, now: Instant, is_full: bool) {
+        if is_full {
+            self.since.get_or_insert(now);
+        } else if self.since.take().is_some() {
+            self.step_downs = 0;
+            // A reopened log, as after a failed snapshot installation, reports space until it tries to use it. That
+            // must not end the abstention (seed 875896 of the simulator).
+            if std::mem::take(&mut self.is_for_log) {
+                self.abstains_until = None;
+            }
+        }
+    }
+
+    /// Whether the disk has been full for so long that a server that leads since `leads_since` should step down.
+    pub(super) fn is_step_down_due(&self, now: Instant, leads_since: Instant, options: &MemberOptions) -> bool {
+        let ticks = PATIENCE_TICKS.saturating_mul(PATIENCE_FACTOR.saturating_pow(self.step_downs));
+        let patience = options.ticks(ticks.min(PATIENCE_TICKS_MAX));
+        self.since.is_some_and(|since| now.since(since.max(leads_since)) >= patience)
+    }
+
+    pub(super) const fn count_step_down(&mut self) {
+        self.step_downs = self.step_downs.saturating_add(1);
+    }
+
+    /// Until when this server sits out elections, for lack of disk space or memory.
+    pub(super) fn abstains_until(&self) -> Option<Instant> {
+        self.abstains_until.max(self.lacks_memory_until)
+    }
+
+    /// Starts an abstention that continues even if the log reports space.
+    pub(super) fn abstain(&mut self, now: Instant, options: &MemberOptions) {
+        let election = Duration::from_millis(options.finalize_wait_ms);
+        let first = options.ticks(ABSTENTION_TICKS).max(election * ABSTENTION_ELECTIONS);
+        let last = options.ticks(options.init_limit.saturating_mul(2)).max(first);
+        self.abstains_until = Some(now + first.saturating_mul(2_u32.saturating_pow(self.abstained)).min(last));
+        self.abstained = self.abstained.saturating_add(1);
+        self.is_for_log = false;
+    }
+
+    /// Starts an abstention if the log is full and none is running. Returns whether it started one.
+    pub(super) fn abstain_if_log_is_full(&mut self, now: Instant, options: &MemberOptions) -> bool {
+        let is_due = self.since.is_some() && self.abstains_until.is_none();
+        if is_due {
+            self.abstain(now, options);
+            self.is_for_log = true;
+        }
+        is_due
+    }
+
+    /// Stays out of the ensemble for a while, because memory is almost exhausted.
+    pub(super) fn abstain_for_memory(&mut self, now: Instant, options: &MemberOptions) {
+        self.lacks_memory_until = Some(now + options.ticks(MEMORY_TICKS));
+    }
+
+    /// Resets the backoff when the server starts serving, even with a full disk.
+    pub(super) const fn note_serving(&mut self) {
+        self.abstained = 0;
+    }
+
+    /// Ends expired abstentions.
+    pub(super) fn tick(&mut self, now: Instant) {
+        self.abstains_until.take_if(|until| now >= *until);
+        self.lacks_memory_until.take_if(|until| now >= *until);
+    }
+}

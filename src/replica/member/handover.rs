@@ -1,0 +1,71 @@
+//! What one role passes on to the next.
+
+use crate::election::Outcome;
+use crate::ids::{Epoch, ServerId};
+use crate::replica::event::DialId;
+
+/// Facts from earlier roles that shape the next election and the role after it.
+#[derive(Default)]
+pub(crate) struct Handover {
+    /// The leader to accept without an election, after a reconfiguration or to request a snapshot.
+    designated: Option<ServerId>,
+    /// The leader's records did not match the local history, so the next attempt requests a snapshot.
+    wants_snapshot: bool,
+    /// The highest epoch that a member promised to another leader, as learned while leading.
+    promised_beyond: Epoch,
+    /// The leader that this member has voted for last.
+    voted_for: Option<ServerId>,
+    last_dial: u32,
+}
+
+impl Handover {
+    pub(super) const fn designated(&self) -> Option<ServerId> {
+        self.designated
+    }
+
+    /// Names the next leader. With `None`, an election follows.
+    pub(super) const fn designate(&mut self, leader: Option<ServerId>) {
+        self.designated = leader;
+    }
+
+    pub(super) const fn take_designated(&mut self) -> Option<ServerId> {
+        self.designated.take()
+    }
+
+    /// Plans to reconnect to `leader` without an election, and to request a snapshot.
+    pub(super) const fn request_snapshot_from(&mut self, leader: ServerId) {
+        self.wants_snapshot = true;
+        self.designated = Some(leader);
+    }
+
+    pub(super) fn take_snapshot_request(&mut self) -> bool {
+        std::mem::take(&mut self.wants_snapshot)
+    }
+
+    /// An epoch that this server's next one must exceed.
+    pub(super) const fn promised_beyond(&self) -> Epoch {
+        self.promised_beyond
+    }
+
+    pub(super) fn note_promised(&mut self, epoch: Epoch) {
+        self.promised_beyond = self.promised_beyond.max(epoch);
+    }
+
+    /// Records whether this member has voted for the winner of an election.
+    pub(super) fn note_outcome(&mut self, outcome: &Outcome, my_id: ServerId) {
+        let has_voted = outcome.supporters.contains(&my_id) && outcome.reported_epoch == Epoch(0);
+        // A learner that reconnects for the leader's whole state has not voted again.
+        let has_returned = outcome.supporters.is_empty() && self.has_voted_for(outcome.leader);
+        self.voted_for = (has_voted || has_returned).then_some(outcome.leader);
+    }
+
+    pub(super) fn has_voted_for(&self, leader: ServerId) -> bool {
+        self.voted_for == Some(leader)
+    }
+
+    /// Takes the number for the next connection to a leader.
+    pub(super) const fn take_dial(&mut self) -> DialId {
+        self.last_dial += 1;
+        DialId(self.last_dial)
+    }
+}

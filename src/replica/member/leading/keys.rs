@@ -1,0 +1,41 @@
+//! The key from which session passwords are derived, in an ensemble (see `session::password` for its use).
+//!
+//! The leader activates a key when every member has connected and can use it. When a server connects that cannot (an Apache server, or an
+//! earlier release), the leader withdraws the key. Each member then closes the connections whose clients received passwords derived from
+//! it. The clients connect again, keep their sessions, and receive Apache's passwords. The new server waits for that, unless it is needed for a
+//! quorum (`zab::leader::keys`).
+//!
+//! All of this follows from the replicated state, so a new leader goes on where the last one stopped.
+
+use crate::ids::Zxid;
+use crate::replica::core::{Core, clients};
+use crate::zab::{KeyPlan, Leader};
+
+/// What the members require now. Call it when a member connects, and periodically because the configuration may change.
+pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
+    let pipeline = core.pipeline();
+    if pipeline.is_leading() && pipeline.has_to_withdraw_key() {
+        return Some(KeyPlan::Withdraw);
+    }
+    zab.plan_key(core.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
+}
+
+/// Follows up on the transaction `zxid` that carries out `plan`. `was_in_use` describes the key before it.
+pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxid, was_in_use: bool) {
+    zab.key_proposed(plan);
+    match plan {
+        KeyPlan::Use => {
+            tracing::info!(target: "ensemble", %zxid, "session password key activated, all members support it");
+        }
+        // No connections to close. This only informs a learner that missed the withdrawal.
+        KeyPlan::Withdraw if !was_in_use => {}
+        KeyPlan::Withdraw => {
+            tracing::info!(
+                target: "ensemble",
+                "session password key withdrawn, closing connections so that clients get Apache's passwords: a server does not support the \
+                 key, or has zoo.sessionPasswords=apache"
+            );
+            clients::close_users_of_key(core);
+        }
+    }
+}

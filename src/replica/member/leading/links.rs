@@ -1,0 +1,167 @@
+//! The leader's connections to its learners: splits their bytes into packets, and buffers the packets for them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use crate::ids::ServerId;
+use crate::replica::core::{Core, SyncKind};
+use crate::replica::event::{Action, LinkId};
+use crate::wire::quorum::{PacketReader, QuorumPacket};
+
+/// Maximum bytes buffered before a connection identifies itself with its first packet (about 30 bytes). This bounds the
+/// memory that an unknown peer on the quorum port can hold.
+const GREETING_BYTES_MAX: usize = 64 << 10;
+
+/// The open connections on the quorum port. Calls for other links do nothing.
+#[derive(Default)]
+pub(super) struct Links {
+    links: BTreeMap<LinkId, Link>,
+}
+
+struct Link {
+    peer: SocketAddr,
+    reader: PacketReader,
+    greeting: Greeting,
+    /// Bytes to send at the end of the turn.
+    out: Vec<u8>,
+    /// The synchronization in progress, for metrics.
+    syncing: Option<SyncKind>,
+}
+
+/// The state of a connection's first packet.
+enum Greeting {
+    Awaited,
+    /// It waits for the addresses of the server that it names ([`Action::LookUpMember`]).
+    Contested(ServerId, QuorumPacket),
+    Delivered,
+}
+
+/// What a learner has sent.
+pub(super) enum Incoming {
+    /// Its first packet.
+    Greeting(QuorumPacket),
+    Packet(QuorumPacket),
+    /// Something that requires closing the connection.
+    Invalid,
+}
+
+impl Link {
+    const fn contested(&self) -> Option<ServerId> {
+        if let Greeting::Contested(server, _) = self.greeting { Some(server) } else { None }
+    }
+
+    fn flush(&mut self, core: &mut Core, link: LinkId) {
+        if !self.out.is_empty() {
+            core.emit(Action::ToLink(link, std::mem::take(&mut self.out)));
+        }
+    }
+}
+
+impl Links {
+    pub(super) fn open(&mut self, link: LinkId, peer: SocketAddr, packet_bytes_max: usize) {
+        let reader = PacketReader::new(packet_bytes_max);
+        self.links.insert(link, Link { peer, reader, greeting: Greeting::Awaited, out: Vec::new(), syncing: None });
+    }
+
+    /// Forgets a closed connection. Returns whether it was open.
+    pub(super) fn remove(&mut self, core: &mut Core, link: LinkId) -> bool {
+        self.note_syncing(core, link, None);
+        self.links.remove(&link).is_some()
+    }
+
+    /// Where a learner's connection comes from.
+    pub(super) fn peer(&self, link: LinkId) -> Option<SocketAddr> {
+        self.links.get(&link).map(|link| link.peer)
+    }
+
+    pub(super) fn receive(&mut self, link: LinkId, bytes: &[u8]) {
+        if let Some(entry) = self.links.get_mut(&link) {
+            entry.reader.push(bytes);
+        }
+    }
+
+    /// Takes the next complete packet from the received bytes.
+    pub(super) fn take_incoming(&mut self, link: LinkId) -> Option<Incoming> {
+        let entry = self.links.get_mut(&link)?;
+        let is_first = match entry.greeting {
+            Greeting::Contested(..) => {
+                return (entry.reader.unread_len() > GREETING_BYTES_MAX).then_some(Incoming::Invalid);
+            }
+            Greeting::Awaited => true,
+            Greeting::Delivered => false,
+        };
+        match entry.reader.next_packet() {
+            Ok(Some(packet)) if is_first => {
+                entry.greeting = Greeting::Delivered;
+                Some(Incoming::Greeting(packet))
+            }
+            Ok(Some(packet)) => Some(Incoming::Packet(packet)),
+            Ok(None) if is_first && entry.reader.unread_len() > GREETING_BYTES_MAX => {
+                tracing::warn!(
+                    target: "ensemble",
+                    ?link, peer = %entry.peer, "first packet on the quorum port is too large, closing connection"
+                );
+                Some(Incoming::Invalid)
+            }
+            Ok(None) => None,
+            Err(error) => {
+                tracing::warn!(
+                    target: "ensemble",
+                    ?link, peer = %entry.peer, %error, "malformed packet from learner, closing connection"
+                );
+                Some(Incoming::Invalid)
+            }
+        }
+    }
+
+    /// Holds the first packet of a server that claims a connected member's id, until that member's addresses are
+    /// resolved.
+    pub(super) fn contest(&mut self, core: &mut Core, link: LinkId, server: ServerId, greeting: QuorumPacket) {
+        if !self.links.values().any(|link| link.contested() == Some(server)) {
+            core.emit(Action::LookUpMember(server));
+        }
+        if let Some(entry) = self.links.get_mut(&link) {
+            entry.greeting = Greeting::Contested(server, greeting);
+        }
+    }
+
+    /// Releases one of the first packets that wait for the addresses of `server`.
+    pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
+        let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
+        match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {
+            Greeting::Contested(_, greeting) => Some((*link, greeting)),
+            Greeting::Awaited | Greeting::Delivered => None,
+        }
+    }
+
+    /// Buffers a packet until the next flush.
+    pub(super) fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
+        if let Some(entry) = self.links.get_mut(&link) {
+            packet.encode(&mut entry.out);
+        }
+    }
+
+    /// Emits an action for this link, after the packets buffered for it.
+    pub(super) fn emit_in_order(&mut self, core: &mut Core, link: LinkId, action: Action) {
+        if let Some(entry) = self.links.get_mut(&link) {
+            entry.flush(core, link);
+        }
+        core.emit(action);
+    }
+
+    /// Sends the buffered packets, with one write per learner.
+    pub(super) fn flush(&mut self, core: &mut Core) {
+        for (link, entry) in &mut self.links {
+            entry.flush(core, *link);
+        }
+    }
+
+    /// Records how many synchronizations are in progress when one starts, or ends (`None`).
+    pub(super) fn note_syncing(&mut self, core: &mut Core, link: LinkId, syncing: Option<SyncKind>) {
+        let Some(entry) = self.links.get_mut(&link) else { return };
+        let before = std::mem::replace(&mut entry.syncing, syncing);
+        let Some(kind) = syncing.or(before) else { return };
+        let count = self.links.values().filter(|link| link.syncing == Some(kind)).count() as u64;
+        core.meter_mut().record_syncing(kind, count);
+    }
+}

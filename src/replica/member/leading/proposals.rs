@@ -1,0 +1,59 @@
+//! The leader's records, from their creation until they enter the history.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::ids::Zxid;
+use crate::time::Instant;
+use crate::zab::{History, Leader};
+
+/// The records that are applied but not committed.
+#[derive(Default)]
+pub(super) struct Proposals {
+    /// A concatenated copy of the open batch's records.
+    open: Vec<u8>,
+    /// Their zxids, and where each ends.
+    open_ends: Vec<(Zxid, usize)>,
+    /// Proposed records, in order. ZAB has its own queue, but forgets a record before it reports the commit, and
+    /// forgets all when it gives up. The history needs them in both cases.
+    proposed: VecDeque<(Zxid, Bytes)>,
+}
+
+impl Proposals {
+    /// Copies a record of the open batch.
+    pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
+        self.open.extend_from_slice(record);
+        self.open_ends.push((zxid, self.open.len()));
+    }
+
+    /// Takes the open batch's records. They share one buffer.
+    fn take_open(&mut self) -> impl ExactSizeIterator<Item = (Zxid, Bytes)> + use<> {
+        let (records, mut start) = (Bytes::from(std::mem::take(&mut self.open)), 0);
+        let ends = std::mem::take(&mut self.open_ends).into_iter();
+        ends.map(move |(zxid, end)| (zxid, records.slice(std::mem::replace(&mut start, end)..end)))
+    }
+
+    /// Proposes the open batch's records, without waiting for earlier proposals to commit.
+    pub(super) fn propose(&mut self, zab: &mut Leader, now: Instant) {
+        let mut records = self.take_open();
+        while let Some((zxid, record)) = records.next() {
+            self.proposed.push_back((zxid, record.clone()));
+            let ends_batch = records.len() == 0;
+            zab.propose(now, zxid, record, ends_batch);
+        }
+    }
+
+    /// Removes the oldest proposal if it is not after `through`.
+    pub(super) fn pop_committed(&mut self, through: Zxid) -> Option<(Zxid, Bytes)> {
+        self.proposed.pop_front_if(|(zxid, _)| *zxid <= through)
+    }
+
+    /// Adds all records to the history, although they are not committed.
+    pub(super) fn move_to_history(mut self, history: &mut History) {
+        let open = self.take_open();
+        for (zxid, record) in self.proposed.into_iter().chain(open) {
+            history.push(zxid, record);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Requests that wait for log space, ordered per *origin*: one learner's link, or this server's shards.
+//!
+//! Requests of one origin keep their order, because clients and Apache's learners (`CommitProcessor`) expect responses
+//! in request order. Different origins need no order. So a forwarded request that waits on a full disk blocks neither
+//! other learners nor the leader's own clients. The exception is a session that moves between origins: its old requests
+//! are marked, and rejected when their turn comes ([`StalledLines::moved`]).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::learner_request::LearnerRequest;
+use crate::ids::SessionId;
+use crate::replica::core::ClientRequest;
+use crate::replica::event::LinkId;
+use crate::session::Owner;
+
+/// Maximum bytes of waiting forwarded requests. A learner that exceeds it is disconnected, and its clients retry. The
+/// shards limit the requests of local clients.
+const FORWARDED_BYTES_MAX: usize = 64 << 20;
+
+/// A request that waits for log space.
+pub(super) enum Stalled {
+    /// From a shard, with the bodies of its batch.
+    Local(Arc<Vec<u8>>, ClientRequest),
+    /// From a learner's client.
+    Forwarded(LinkId, LearnerRequest),
+}
+
+/// The source of a request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Origin {
+    Shards,
+    Learner(LinkId),
+}
+
+impl Stalled {
+    const fn origin(&self) -> Origin {
+        match self {
+            Self::Local(..) => Origin::Shards,
+            Self::Forwarded(link, _) => Origin::Learner(*link),
+        }
+    }
+
+    /// Bytes counted against `FORWARDED_BYTES_MAX`.
+    fn forwarded_len(&self) -> usize {
+        match self {
+            Self::Local(..) => 0,
+            Self::Forwarded(_, request) => request.len(),
+        }
+    }
+}
+
+/// All waiting requests, in arrival order.
+#[derive(Default)]
+pub(super) struct StalledLines {
+    items: VecDeque<Stalled>,
+    forwarded_bytes: usize,
+    /// Number of waiting requests per origin. Has no zero entries.
+    origins: BTreeMap<Origin, usize>,
+}
+
+impl StalledLines {
+    pub(super) fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    /// Whether this origin has waiting requests, so that new ones must queue too.
+    pub(super) fn holds_up(&self, origin: Origin) -> bool {
+        self.origins.contains_key(&origin)
+    }
+
+    pub(super) fn push(&mut self, stalled: Stalled) {
+        self.forwarded_bytes += stalled.forwarded_len();
+        *self.origins.entry(stalled.origin()).or_default() += 1;
+        self.items.push_back(stalled);
+    }
+
+    /// Whether the forwarded requests exceed their limit.
+    pub(super) fn is_too_much(&self) -> bool {
+        self.forwarded_bytes > FORWARDED_BYTES_MAX
+    }
+
+    /// Removes the oldest request if `is_ready` accepts it.
+    pub(super) fn pop_if(&mut self, is_ready: impl FnOnce(&Stalled) -> bool) -> Option<Stalled> {
+        let stalled = self.items.pop_front_if(|stalled| is_ready(stalled))?;
+        self.count_out(&stalled);
+        Some(stalled)
+    }
+
+    fn count_out(&mut self, stalled: &Stalled) {
+        self.forwarded_bytes -= stalled.forwarded_len();
+        let origin = stalled.origin();
+        let count = self.origins.get_mut(&origin).expect("what waits is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.origins.remove(&origin);
+        }
+    }
+
+    /// Drops the requests of a disconnected learner.
+    pub(super) fn forget_link(&mut self, link: LinkId) {
+        let origin = Origin::Learner(link);
+        if !self.holds_up(origin) {
+            return;
+        }
+        for stalled in std::mem::take(&mut self.items) {
+            if stalled.origin() == origin {
+                self.count_out(&stalled);
+            } else {
+                self.items.push_back(stalled);
+            }
+        }
+    }
+
+    /// Marks the session's requests from owners other than `owner` as moved. They fail even if the session moves back
+    /// while they wait.
+    pub(super) fn moved(&mut self, session: SessionId, owner: Owner) {
+        for stalled in &mut self.items {
+            if let Stalled::Forwarded(_, request) = stalled
+                && request.request.session == session
+                && request.owner != owner
+                && request.owner != Owner::BARRED
+            {
+                request.owner = Owner::MOVED;
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.items.len()
+    }
+}

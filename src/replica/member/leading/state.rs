@@ -1,0 +1,773 @@
+//! [`Leading`] connects the ZAB leader to the pipeline, the log and the learners' connections.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::learner_request::LearnerRequest;
+use super::links::{Incoming, Links};
+use super::proposals::Proposals;
+use super::stalled::{Origin, Stalled, StalledLines};
+use super::{keys, strangers};
+use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use crate::latency::Milestone;
+use crate::pipeline::QuorumView;
+use crate::quorum::Membership;
+use crate::replica::batch::ReplyKind;
+use crate::replica::core::{ClientRequest, Core, Launch, Moments, SyncKind, clients};
+use crate::replica::event::{Action, Event, LearnerRank, LinkId};
+use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::{doubt, reconfiguring};
+use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, Standing};
+use crate::replica::primary::{self, Asker, Endings, Primary};
+use crate::session::{Owner, SessionError};
+use crate::storage::epochs::EpochChange;
+use crate::time::Instant;
+use crate::tree::Version;
+use crate::wire::op::OpCode;
+use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::zab::{self, History, Leader, LeaderAction, LearnerStatus};
+
+/// The state of a leader.
+pub(crate) struct Leading {
+    zab: Leader,
+    phase: Phase,
+    since: Instant,
+    links: Links,
+    proposals: Proposals,
+    /// The newest committed version, used for learners' snapshots.
+    committed_version: Version,
+    /// Requests that wait for log space.
+    stalled: StalledLines,
+    endings: Endings,
+    /// Connections of this server whose sessions recently moved to a learner, and when. The shards close them a tick later, or as soon as
+    /// the session ends or comes back.
+    left: BTreeMap<SessionId, (Instant, ConnectionId)>,
+    /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
+    is_configuration_saved: bool,
+    /// The step down that follows as soon as this server's configurations are saved.
+    leaves: Option<StepDown>,
+    /// Creation times of records that are not yet durable locally, per batch. A quorum may commit them first.
+    unlogged: VecDeque<(Zxid, Moments)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Waits for a quorum to accept the new epoch and this server's history.
+    Establishing,
+    /// Serves clients and creates transactions.
+    Established,
+    /// A reconfiguration designated another leader, and this one waits for its learners to leave. It creates no more
+    /// transactions, but keeps its clients. It has none if it inherited that reconfiguration.
+    Retiring { was_established: bool },
+}
+
+/// The beginning and the end of the role.
+impl Leading {
+    /// Starts leading after an election.
+    pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
+        // A member in doubt votes only after all others have answered, so its vote overrules nobody.
+        options.is_counted = !doubt::is_in_doubt(cx);
+        options.is_named = options.history != HistoryId::UNKNOWN;
+        if !options.is_named {
+            options.history = draw_history(cx);
+        }
+        let epochs = cx.disk.epochs();
+        let accepted = epochs.accepted.max(cx.handover.promised_beyond());
+        let zab = Leader::new(options, cx.now(), accepted, epochs.current, cx.core.log_end());
+        cx.core.publish_head();
+        cx.core.emit(Action::Listen(true));
+        Self {
+            zab,
+            phase: Phase::Establishing,
+            since: cx.now(),
+            links: Links::default(),
+            proposals: Proposals::default(),
+            committed_version: cx.core.published().clone(),
+            stalled: StalledLines::default(),
+            endings: Endings::default(),
+            left: BTreeMap::new(),
+            is_configuration_saved: false,
+            leaves: None,
+            unlogged: VecDeque::new(),
+        }
+    }
+
+    fn establish(&mut self, cx: &mut Context<'_>, epoch: Epoch) -> Step {
+        assert!(self.phase == Phase::Establishing, "a term is established once, and before the leader retires");
+        self.phase = Phase::Established;
+        let now = cx.now();
+        cx.core.pipeline_mut().begin_epoch(epoch, now);
+        reconfiguring::write_config_znode(cx);
+        cx.core.publish_head();
+        self.committed_version = cx.core.published().clone();
+        cx.note_serving(epoch);
+        cx.history.epoch_started(epoch);
+        cx.core.meter_mut().begin_term();
+        tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %cx.core.published().zxid(), "this server leads");
+        cx.core.announce(Standing::Leading);
+        self.update_key(cx.core)
+    }
+
+    /// Steps down if the disk has been full for long enough and the others can elect a leader, or if a reconfiguration
+    /// requires it.
+    pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
+        let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
+        if is_disk_full && self.has_clients() && self.zab.is_dispensable() {
+            cx.full_disk.count_step_down();
+            return Err(StepDown::because("local disk is full, and the other voters can elect a new leader"));
+        }
+        if self.leaves.is_some() { self.finish_reconfiguration_if_saved(cx) } else { Ok(()) }
+    }
+
+    /// Ends the role. `why` and `next` are for the log message.
+    pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
+        let led_ms = cx.now().since(self.since).as_millis() as u64;
+        tracing::warn!(target: "ensemble", why, led_ms, "stepped down as leader, {next}");
+        if !self.has_clients() {
+            cx.backoff.count_failed_term();
+        }
+        cx.handover.note_promised(self.zab.promised_beyond().unwrap_or_default());
+        cx.core.emit(Action::Listen(false));
+        // Every applied record must be in both the history and the log.
+        self.proposals.move_to_history(cx.history);
+        cx.core.append_unanswered();
+    }
+}
+
+/// Draws an id for the history of a leader that has none.
+fn draw_history(cx: &Context<'_>) -> HistoryId {
+    let time = cx.core.now().wall.0.cast_unsigned().rotate_left(20);
+    HistoryId((cx.options.seed ^ time ^ cx.options.my_id.0.cast_unsigned()).max(1))
+}
+
+/// Queries.
+impl Leading {
+    /// Whether this server creates transactions.
+    pub(crate) fn is_deciding(&self) -> bool {
+        self.phase == Phase::Established
+    }
+
+    const fn has_clients(&self) -> bool {
+        matches!(self.phase, Phase::Established | Phase::Retiring { was_established: true })
+    }
+
+    pub(crate) const fn standing(&self) -> Standing {
+        if self.has_clients() { Standing::Leading } else { Standing::Looking }
+    }
+
+    /// The first zxid of the epoch in which this server creates transactions, or zero if it creates none.
+    fn epoch_start(&self) -> Zxid {
+        if self.is_deciding() { Zxid::new(self.zab.epoch(), 0) } else { Zxid::ZERO }
+    }
+
+    /// The end of the lease that a quorum has confirmed.
+    pub(crate) fn lease(&self) -> Option<Instant> {
+        self.has_clients().then(|| self.zab.serves_until())
+    }
+
+    pub(crate) fn timer(&self) -> Option<Instant> {
+        self.zab.timer()
+    }
+
+    /// The zxid after which learners still need the log.
+    pub(crate) fn log_needed(&self) -> Option<Zxid> {
+        self.zab.log_needed()
+    }
+
+    /// Whether this connection waits for the response to its `closeSession`.
+    pub(crate) fn owes_close(&self, session: SessionId, connection: ConnectionId) -> bool {
+        self.endings.owes(session, connection)
+    }
+
+    /// Whether any request waits for log space.
+    pub(crate) fn has_stalled(&self) -> bool {
+        !self.stalled.is_empty()
+    }
+
+    pub(crate) fn is_drained(&self, core: &Core) -> bool {
+        self.stalled.is_empty() && self.endings.is_drained(core.pipeline().sessions())
+    }
+
+    pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
+        self.zab.learners()
+    }
+
+    pub(crate) fn rank(&self, link: LinkId) -> LearnerRank {
+        self.zab.rank(link)
+    }
+
+    pub(crate) fn complete_report(&self, report: EnsembleReport) -> EnsembleReport {
+        let last = self.zab.last_proposed();
+        let learners = self.zab.learners().map(|learner| LearnerReport {
+            server: learner.server,
+            is_observer: learner.observer,
+            is_synced: learner.synced,
+            acked: learner.acked,
+            // A learner with no ACK in this epoch may lack all of the epoch's proposals.
+            lag: if learner.acked.epoch() == last.epoch() {
+                u64::from(last.counter().saturating_sub(learner.acked.counter()))
+            } else {
+                u64::from(last.counter())
+            },
+        });
+        EnsembleReport { outstanding_proposals: self.zab.outstanding() as u64, learners: learners.collect(), ..report }
+    }
+}
+
+/// Events of the clock, the storage and the election.
+impl Leading {
+    pub(crate) fn tick(&mut self, now: Instant, tick: Duration, history: &History) {
+        self.zab.tick(now);
+        // The shards have closed the others by now.
+        self.left.retain(|_, (since, _)| now.since(*since) <= 2 * tick);
+        self.zab.look_into_log(history);
+    }
+
+    pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
+        primary::maintain(self, cx.core)
+    }
+
+    pub(crate) fn continue_endings(&mut self, cx: &mut Context<'_>) -> Step {
+        primary::continue_endings(self, cx.core)
+    }
+
+    /// This process was suspended until `now`.
+    pub(crate) fn handle_wake_up(&mut self, now: Instant) {
+        self.zab.woke_up(now);
+    }
+
+    pub(crate) fn handle_voter_looking(&mut self, now: Instant, voter: ServerId) {
+        self.zab.voter_looking(now, voter);
+    }
+
+    pub(crate) fn handle_epochs_saved(&mut self, cx: &Context<'_>) {
+        let epochs = cx.disk.epochs();
+        self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
+    }
+
+    pub(crate) fn handle_durable(&mut self, core: &mut Core, through: Zxid) {
+        let now = core.now().instant;
+        while let Some((_, made)) = self.unlogged.pop_front_if(|(last, _)| *last <= through) {
+            core.meter_mut().record_local(Milestone::Acknowledged, now, &made);
+        }
+        self.zab.durable(now, through);
+    }
+}
+
+/// The learners' connections.
+impl Leading {
+    /// Handles an event of the quorum port. Ignores other events, such as late ones from a former leader.
+    pub(crate) fn handle_link_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
+        match event {
+            Event::LinkOpened(link, peer) => {
+                self.links.open(link, peer, cx.options.packet_bytes_max);
+                self.zab.link_opened(cx.now(), link);
+            }
+            Event::LinkBytes(link, bytes) => {
+                self.links.receive(link, &bytes);
+                self.read_link(cx, link)?;
+            }
+            // Extends a learner's deadline while its snapshot transfer makes progress.
+            Event::LinkProgress(link) => self.zab.sync_progress(cx.now(), link),
+            // The kernel has taken what was sent to this learner, so it gets more.
+            Event::LinkSent(link) => self.zab.sent(cx.now(), link, cx.history),
+            Event::LinkClosed(link) => self.forget_link(cx.core, link),
+            Event::MemberAddresses(server, addresses) => self.decide_contests(cx, server, &addresses)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Processes the packets that a learner has sent.
+    fn read_link(&mut self, cx: &mut Context<'_>, link: LinkId) -> Step {
+        while let Some(incoming) = self.links.take_incoming(link) {
+            match incoming {
+                Incoming::Greeting(packet) => {
+                    if let Some(server) = strangers::contested(&self.zab, &self.links, cx.now(), link, &packet) {
+                        self.links.contest(cx.core, link, server, packet);
+                        break;
+                    }
+                    self.accept_greeting(cx, link, packet);
+                }
+                Incoming::Packet(packet) => self.zab.packet(cx.now(), link, packet, cx.history),
+                Incoming::Invalid => {
+                    self.close_link(cx.core, link);
+                    break;
+                }
+            }
+            self.drive_between_packets(cx)?;
+        }
+        Ok(())
+    }
+
+    fn accept_greeting(&mut self, cx: &Context<'_>, link: LinkId, greeting: QuorumPacket) {
+        self.zab.packet(cx.now(), link, greeting, cx.history);
+        strangers::log_if_stranger(&self.zab, &self.links, link);
+    }
+
+    /// Accepts or closes the connections that claim to be `server`, now that its addresses are known.
+    fn decide_contests(&mut self, cx: &mut Context<'_>, server: ServerId, addresses: &[IpAddr]) -> Step {
+        while let Some((link, greeting)) = self.links.take_contested(server) {
+            if strangers::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
+                self.close_link(cx.core, link);
+                continue;
+            }
+            self.accept_greeting(cx, link, greeting);
+            self.drive_between_packets(cx)?;
+            // Process the bytes buffered meanwhile.
+            self.read_link(cx, link)?;
+        }
+        Ok(())
+    }
+
+    fn close_link(&mut self, core: &mut Core, link: LinkId) {
+        self.links.emit_in_order(core, link, Action::CloseLink(link));
+        self.forget_link(core, link);
+    }
+
+    fn forget_link(&mut self, core: &mut Core, link: LinkId) {
+        if self.links.remove(core, link) {
+            self.zab.link_closed(link);
+            self.stalled.forget_link(link);
+        }
+    }
+
+    fn send(&mut self, cx: &mut Context<'_>, link: LinkId, packet: &QuorumPacket) {
+        // Synchronizations are counted by their first and last packets.
+        match packet.kind {
+            PacketType::DIFF | PacketType::TRUNC => self.count_sync(cx, link, SyncKind::Diff),
+            PacketType::SNAP => self.count_sync(cx, link, SyncKind::Snapshot),
+            PacketType::UPTODATE => self.links.note_syncing(cx.core, link, None),
+            _ => {}
+        }
+        self.links.send(link, packet);
+    }
+
+    fn count_sync(&mut self, cx: &mut Context<'_>, link: LinkId, kind: SyncKind) {
+        cx.stats.count_sync(kind);
+        self.links.note_syncing(cx.core, link, Some(kind));
+    }
+
+    fn send_snapshot(&mut self, cx: &mut Context<'_>, link: LinkId, zxid: Zxid) {
+        let version = self.committed_version.clone();
+        let at = version.zxid();
+        assert!(
+            at == zxid || (zxid.counter() == 0 && at < zxid),
+            "a learner needs a snapshot at {zxid}, but the committed state is at {at}"
+        );
+        let sessions = cx.core.pipeline().sessions_at(at);
+        // The learner may lead before it hears more of this leader, and then has to complete the reconfiguration.
+        let configuration = cx.configurations.last_seen().filter(|newest| newest.version <= at.0).cloned();
+        self.links.emit_in_order(cx.core, link, Action::SnapshotToLink { link, version, sessions, configuration });
+    }
+
+    /// Sends the buffered packets, with one write per learner.
+    pub(crate) fn flush(&mut self, core: &mut Core) {
+        self.links.flush(core);
+    }
+}
+
+/// The actions of the ZAB leader.
+impl Leading {
+    /// Performs all pending actions.
+    pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
+        self.zab.set_saving(cx.configurations.is_saving());
+        // Clients can receive passwords based on either the newest or the committed state.
+        let is_in_use = cx.core.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
+        self.zab.set_key_in_use(cx.now(), is_in_use);
+        while let Some(action) = self.zab.poll() {
+            self.perform(cx, action)?;
+        }
+        if self.zab.take_key_news() { self.update_key(cx.core) } else { Ok(()) }
+    }
+
+    /// Performs one packet's actions before the next packet, so that each request sees the state at its arrival.
+    fn drive_between_packets(&mut self, cx: &mut Context<'_>) -> Step {
+        while let Some(action) = self.zab.poll_between() {
+            self.perform(cx, action)?;
+        }
+        Ok(())
+    }
+
+    fn perform(&mut self, cx: &mut Context<'_>, action: LeaderAction) -> Step {
+        match action {
+            LeaderAction::SaveEpochs { accepted, current } => {
+                let history = current.map(|_| self.zab.history());
+                cx.disk.save_epochs(cx.core, EpochChange { accepted, current, in_doubt: None, history });
+            }
+            LeaderAction::Send { link, packet } => self.send(cx, link, &packet),
+            LeaderAction::SendSnapshot { link, zxid } => self.send_snapshot(cx, link, zxid),
+            LeaderAction::SendLog { link, after, through } => {
+                self.links.emit_in_order(cx.core, link, Action::LogToLink { link, after, through });
+            }
+            LeaderAction::TellWhenSent { link } => self.links.emit_in_order(cx.core, link, Action::TellWhenSent(link)),
+            LeaderAction::Close { link, why } => {
+                let peer = self.links.peer(link);
+                tracing::info!(target: "ensemble", ?link, ?peer, why, "closing learner connection");
+                self.close_link(cx.core, link);
+            }
+            LeaderAction::Established { epoch } => self.establish(cx, epoch)?,
+            LeaderAction::Commit { through } => self.commit(cx, through),
+            LeaderAction::Activate { membership, designated } => self.activate(cx, &membership, designated)?,
+            LeaderAction::Saved => {
+                self.is_configuration_saved = true;
+                self.finish_reconfiguration_if_saved(cx)?;
+            }
+            LeaderAction::Request { link, request, identities } => {
+                let mut learner = LearnerRequest { request, identities, owner: Owner::learner(link.0) };
+                if strangers::restrict(&self.zab, cx, link, &mut learner) {
+                    self.handle_forwarded(cx, link, learner)?;
+                }
+            }
+            LeaderAction::Revalidate { link, session, password: Some(password), .. }
+                if !cx.core.pipeline().is_password_of(session, &password) =>
+            {
+                self.zab.revalidated(link, session, false);
+            }
+            LeaderAction::Revalidate { link, session, timeout_ms, .. } => {
+                self.revalidate(cx, link, session, timeout_ms)
+            }
+            LeaderAction::Touch { link, sessions } => self.touch_for_learner(cx, link, sessions),
+            LeaderAction::SyncDone => {
+                cx.core.confirm_sync();
+                cx.publish_ready();
+            }
+            LeaderAction::StepDown { why } => match self.phase {
+                Phase::Retiring { .. } => self.leave_when_saved(cx, StepDown::because(why))?,
+                Phase::Establishing | Phase::Established => return Err(StepDown::because(why)),
+            },
+        }
+        Ok(())
+    }
+
+    /// Commits all records up to `through`, which a quorum has acknowledged.
+    fn commit(&mut self, cx: &mut Context<'_>, through: Zxid) {
+        while let Some((zxid, record)) = self.proposals.pop_committed(through) {
+            cx.history.push(zxid, record);
+            cx.stats.count_commit();
+        }
+        if let Some(version) = cx.core.queue().version_through(through) {
+            self.committed_version = version.clone();
+        }
+        let now = cx.now();
+        cx.core.pipeline_mut().committed(through);
+        cx.core.commit(through, |meter, made, launched| meter.record_committed(now, made, launched));
+        cx.publish_ready();
+    }
+
+    /// Moves a session to the learner that its client has connected to.
+    fn revalidate(&mut self, cx: &mut Context<'_>, link: LinkId, session: SessionId, timeout_ms: i32) {
+        cx.stats.count_revalidation();
+        if !strangers::can_take_session(&self.zab, cx, link, session) {
+            return self.zab.withhold(link, session);
+        }
+        let (now, owner) = (cx.now(), Owner::learner(link.0));
+        let reopened = cx.core.pipeline_mut().revalidate(now, session, timeout_ms, owner);
+        if let Ok(previous) = reopened {
+            self.stalled.moved(session, owner);
+            match previous.map(|previous| (previous, previous.as_learner())) {
+                None => {}
+                Some((_, Some(other))) => self.zab.moved_away(LinkId(other), session),
+                Some((local, None)) => {
+                    clients::tell_moved(cx.core, ConnectionId::of(local));
+                    self.left.insert(session, (now, ConnectionId::of(local)));
+                }
+            }
+        }
+        self.zab.revalidated(link, session, reopened.is_ok());
+    }
+
+    /// A learner reports which sessions had client activity. A session that has moved elsewhere is not kept alive by this.
+    fn touch_for_learner(&mut self, cx: &mut Context<'_>, link: LinkId, touched: Vec<(SessionId, i32)>) {
+        let (now, is_stranger) = (cx.now(), strangers::is_limited(&self.zab, cx, link));
+        let sessions = cx.core.pipeline_mut().sessions_mut();
+        for (session, timeout_ms) in touched {
+            if is_stranger && sessions.owner(session).is_none() {
+                // A stranger could otherwise keep a dead client's locks alive.
+                continue;
+            }
+            if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
+                self.zab.still_elsewhere(link, session);
+            }
+        }
+    }
+
+    /// Closes a session's former local connection when the session ends or moves back. The client on it may still
+    /// believe that it holds its locks.
+    fn close_left(&mut self, core: &mut Core, session: SessionId) {
+        if let Some((_, connection)) = self.left.remove(&session) {
+            core.reply(connection, ReplyKind::Close);
+        }
+    }
+}
+
+/// Requests of local clients and of the learners' clients.
+impl Leading {
+    /// Processes a local client's request, or queues it until the log has space.
+    pub(crate) fn handle_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        bodies: &Arc<Vec<u8>>,
+        request: ClientRequest,
+    ) -> Step {
+        let is_ready = || !self.is_deciding() || primary::can_handle_now(cx.core, bodies, &request);
+        if !self.stalled.holds_up(Origin::Shards) && is_ready() {
+            return self.process_local(cx, bodies, &request);
+        }
+        self.stalled.push(Stalled::Local(bodies.clone(), request));
+        Ok(())
+    }
+
+    /// Processes a forwarded request, or queues it until the log has space. Unlike a local request it also waits on a
+    /// full disk, because even an error response needs a transaction.
+    fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
+        let is_ready = || !self.is_deciding() || primary::has_room_for_write(cx.core, &learner.as_request());
+        if !self.stalled.holds_up(Origin::Learner(link)) && is_ready() {
+            return self.process_forwarded(cx, link, &learner);
+        }
+        // Check the owner now, because the session may move back to this learner while the request waits. An old
+        // request must not run after newer ones sent through another server (seed 196353 of the simulator).
+        let owner = cx.core.pipeline().sessions().owner(learner.request.session);
+        if learner.owner != Owner::BARRED && owner.is_some_and(|owner| owner != learner.owner) {
+            learner.owner = Owner::MOVED;
+        }
+        self.stalled.push(Stalled::Forwarded(link, learner));
+        if self.stalled.is_too_much() {
+            let peer = self.links.peer(link);
+            tracing::warn!(
+                target: "ensemble",
+                ?link,
+                ?peer,
+                "backlog of forwarded requests is too large because the local disk is full or too slow, closing connection"
+            );
+            self.close_link(cx.core, link);
+        }
+        Ok(())
+    }
+
+    /// Processes waiting requests after the log has reported its space.
+    pub(crate) fn resume_stalled(&mut self, cx: &mut Context<'_>) -> Step {
+        self.endings.retry();
+        let is_deciding = self.is_deciding();
+        while let Some(stalled) = self.stalled.pop_if(|stalled| match stalled {
+            _ if !is_deciding => true,
+            Stalled::Local(bodies, request) => primary::can_handle_now(cx.core, bodies, request),
+            Stalled::Forwarded(_, learner) => primary::has_room_for_write(cx.core, &learner.as_request()),
+        }) {
+            match stalled {
+                Stalled::Local(bodies, request) => self.process_local(cx, &bodies, &request)?,
+                Stalled::Forwarded(link, learner) => self.process_forwarded(cx, link, &learner)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn process_local(&mut self, cx: &mut Context<'_>, bodies: &[u8], request: &ClientRequest) -> Step {
+        let rejected = Some(request.connection());
+        if !self.prepare_to_append(cx.core).map_err(|step_down| StepDown { rejected, ..step_down })? {
+            cx.core.turn_away(request.connection());
+            return Ok(());
+        }
+        match request {
+            ClientRequest::Connect(connect) => {
+                if !clients::close_if_ahead(cx.core, connect, self.epoch_start()) {
+                    primary::handle_connect(self, cx.core, connect);
+                }
+            }
+            ClientRequest::Write(write) => {
+                self.prepare_reconfiguration(cx, write.op);
+                primary::handle_write(self, cx.core, bodies, write)?;
+                if cx.core.room().is_exhausted() {
+                    cx.full_disk.note_log(cx.now(), true);
+                }
+                self.launch_if_reconfigured(cx);
+            }
+        }
+        Ok(())
+    }
+
+    fn process_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, learner: &LearnerRequest) -> Step {
+        if !self.prepare_to_append(cx.core)? {
+            return Ok(());
+        }
+        let (request, now) = (learner.as_request(), cx.core.now());
+        if request.op == OpCode::SYNC {
+            self.zab.sync_request(Some(link), cx.core.pipeline().zxid());
+            return Ok(());
+        }
+        if request.op == OpCode::CLOSE_SESSION
+            && request.owner != Owner::BARRED
+            && self.zab.knows_steps(link)
+            && primary::defer_end(self, cx.core, request.session, Asker::Learner(request.xid.0))
+        {
+            return Ok(());
+        }
+        self.prepare_reconfiguration(cx, request.op);
+        let done = primary::transact_unanswered(self, cx.core, |pipeline, sink| {
+            pipeline.process_forwarded(now.wall, now.instant, &request, sink)
+        });
+        clients::close_ended(cx.core, done.ended, None);
+        if request.op == OpCode::CLOSE_SESSION {
+            self.close_left(cx.core, request.session);
+        }
+        self.launch_if_reconfigured(cx);
+        Ok(())
+    }
+
+    /// Closes the open batch, and hands its records to the log and to the learners at the same time.
+    pub(crate) fn launch(&mut self, core: &mut Core) {
+        self.launch_with(core, Launch { takes_writes: self.is_deciding(), awaits_configuration: false });
+    }
+
+    fn launch_with(&mut self, core: &mut Core, launch: Launch) {
+        if let Some(last) = core.open().last() {
+            self.unlogged.push_back((last, core.open().made().clone()));
+        }
+        core.launch(launch);
+        self.proposals.propose(&mut self.zab, core.now().instant);
+    }
+}
+
+/// Reconfiguration.
+impl Leading {
+    /// Before a `reconfig` request, gives the pipeline the configuration and the synchronized followers.
+    fn prepare_reconfiguration(&self, cx: &mut Context<'_>, op: OpCode) {
+        if op == OpCode::RECONFIG {
+            cx.core.pipeline_mut().set_quorum(QuorumView {
+                newest: cx.configurations.newest().clone(),
+                is_pending: cx.configurations.last_seen().is_some(),
+                synced: self.zab.synced().collect(),
+                rules: cx.options.change_rules,
+            });
+        }
+    }
+
+    /// Call this after each request. A reconfiguration ends its batch, because later records need a different quorum.
+    ///
+    /// The proposal is sent while this server saves the configuration. If saving fails and the new configuration has no quorum without this
+    /// server, the members that acknowledged it elect no leader until this server can save it.
+    fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
+        let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };
+        if let Some(zxid) = cx.core.open().last() {
+            tracing::info!(
+                target: "ensemble",
+                %zxid, members = %membership.to_text().replace('\n', " "), "proposing reconfiguration"
+            );
+            self.zab.reconfigure(zxid, membership.clone());
+            cx.configurations.set_last_seen(cx.core, cx.election, membership);
+        }
+        self.launch_with(cx.core, Launch { takes_writes: self.is_deciding(), awaits_configuration: true });
+    }
+
+    /// Activates a configuration that this leader or its predecessor proposed.
+    fn activate(&mut self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) -> Step {
+        // A configuration inherited from an earlier leader is not among this term's commits.
+        if Zxid(membership.version) > self.epoch_start() {
+            cx.core.meter_mut().count_reconfiguration();
+        }
+        let before = cx.configurations.activate(cx.core, cx.election, membership);
+        let my_id = cx.options.my_id;
+        self.is_configuration_saved = false;
+        if designated != my_id {
+            tracing::info!(
+                target: "ensemble",
+                designated = designated.0, "handing over leadership after reconfiguration"
+            );
+            cx.handover.designate(Some(designated));
+            self.phase = Phase::Retiring { was_established: self.has_clients() };
+        } else if before.is_some_and(|before| !reconfiguring::is_same_leader(my_id, &before, membership)) {
+            // No other server could lead, but this one must move to its new address.
+            cx.handover.designate(Some(my_id));
+            self.is_configuration_saved = true;
+            let step_down = StepDown::because("the ensemble was reconfigured: this leader has a new address");
+            return self.leave_when_saved(cx, step_down);
+        }
+        Ok(())
+    }
+
+    /// Steps down after the configuration is saved and the client that asked for it has its answer.
+    fn leave_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
+        self.leaves = Some(step_down);
+        self.finish_reconfiguration_if_saved(cx)
+    }
+
+    /// Answers the client that asked for a reconfiguration when this server and a quorum of the new configuration have
+    /// saved it, and steps down if that is planned. It does not wait for the quorum to do so: its learners have gone, or
+    /// it has waited for them long enough.
+    pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
+        if cx.configurations.is_saving() {
+            return Ok(());
+        }
+        if self.is_configuration_saved {
+            return reconfiguring::answer_or_leave(cx, &mut self.leaves);
+        }
+        self.leaves.take().map_or(Ok(()), Err)
+    }
+}
+
+impl Primary for Leading {
+    type Stop = StepDown;
+
+    fn prepare_to_append(&mut self, core: &mut Core) -> Result<bool, StepDown> {
+        if core.pipeline().is_epoch_full() {
+            return Err(StepDown::because("zxid counter exhausted, a new epoch is needed"));
+        }
+        if core.open().is_full() {
+            self.launch(core);
+        }
+        Ok(self.is_deciding())
+    }
+
+    fn endings(&mut self) -> &mut Endings {
+        &mut self.endings
+    }
+
+    fn update_key(&mut self, core: &mut Core) -> Step {
+        let Some(plan) = keys::plan(&mut self.zab, core) else { return Ok(()) };
+        let was_in_use = core.pipeline().view().uses_session_key();
+        if let Some(zxid) = primary::change_key(self, core, plan)? {
+            keys::finish(&mut self.zab, core, plan, zxid, was_in_use);
+        }
+        Ok(())
+    }
+
+    fn can_end_in_steps(&self) -> bool {
+        self.zab.may_end_in_steps()
+    }
+
+    fn on_record(&mut self, zxid: Zxid, record: &[u8]) {
+        self.proposals.push(zxid, record);
+    }
+
+    /// Holds the `sync` until a quorum confirms that this server still leads.
+    fn on_sync(&mut self, core: &mut Core) {
+        self.zab.sync_request(None, core.pipeline().zxid());
+        core.open_mut().await_sync();
+    }
+
+    fn on_resumed(&mut self, core: &mut Core, session: SessionId, at: ConnectionId, previous: Option<Owner>) {
+        self.close_left(core, session);
+        self.stalled.moved(session, at.owner());
+        if let Some(link) = previous.and_then(Owner::as_learner) {
+            // The learner closes the session's connection.
+            self.zab.moved_away(LinkId(link), session);
+        }
+    }
+
+    fn on_ending(&mut self, core: &mut Core, session: SessionId) {
+        self.close_left(core, session);
+    }
+}
+
+#[cfg(test)]
+impl Leading {
+    pub(crate) fn stalled_len(&self) -> usize {
+        self.stalled.len()
+    }
+
+    pub(crate) fn has_stalled_from(&self, link: LinkId) -> bool {
+        self.stalled.holds_up(Origin::Learner(link))
+    }
+}

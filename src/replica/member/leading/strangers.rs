@@ -1,0 +1,151 @@
+//! The leader's restrictions on *strangers* (servers that are in no configuration), and its checks on servers that
+//! claim to be members.
+//!
+//! Servers do not authenticate each other. As in an Apache ensemble without quorum SASL or TLS, the quorum port needs a
+//! firewall. These rules limit the damage if there is none.
+//!
+//! - Without `reconfigEnabled`, only members may follow.
+//! - With it, strangers may follow, because a server must follow before `reconfig` adds it. The leader cannot verify
+//!   the identities that a stranger forwards, and the stranger has received all ACLs, including their digests. So the
+//!   leader ignores these identities. A client with credentials gets "session moved" and connects to another server.
+//! - A stranger can use only sessions that have no other owner, and close only sessions that it created. Otherwise it
+//!   could take over the sessions, and thus the locks, of all other clients.
+//! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super
+//!   users.
+//!
+//! Each request is checked against the committed and the proposed configuration. So the restrictions end when
+//! `reconfig` adds the server, and begin when it removes the server.
+//!
+//! A member may connect from an address that is not in its `server.N` line: behind NAT, in Docker, with Kubernetes
+//! service names, or on a multi-homed host. So the line matters only if two servers with the same id connect from
+//! different addresses ([`is_taken`]):
+//!
+//! - A server at a configured address always replaces the other one.
+//! - A server at any other address is rejected if the connected one is following, or is joining from a configured
+//!   address.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::learner_request::LearnerRequest;
+use super::links::Links;
+use crate::ids::{ServerId, SessionId};
+use crate::replica::event::LinkId;
+use crate::replica::member::context::Context;
+use crate::session::Owner;
+use crate::time::Instant;
+use crate::wire::acl::Id;
+use crate::wire::op::OpCode;
+use crate::wire::quorum::{LearnerInfo, QuorumPacket};
+use crate::zab::{Leader, Strangers};
+
+/// The server id in a first packet, if that id is already connected from another address. A member that really moved
+/// has closed its old connection, or has been silent on it for a tick.
+pub(super) fn contested(
+    zab: &Leader,
+    links: &Links,
+    now: Instant,
+    link: LinkId,
+    greeting: &QuorumPacket,
+) -> Option<ServerId> {
+    let server = LearnerInfo::decode(greeting.data.as_deref()).server?;
+    rival(zab, links, now, link, server).map(|_| server)
+}
+
+/// The address from which `server` is already connected, if it differs from this link's, and whether that connection is
+/// following.
+fn rival(zab: &Leader, links: &Links, now: Instant, link: LinkId, server: ServerId) -> Option<(SocketAddr, bool)> {
+    let (present, follows) = zab.present(now, server)?;
+    let (peer, present) = (links.peer(link)?, links.peer(present)?);
+    (peer.ip() != present.ip()).then_some((present, follows))
+}
+
+/// Whether to reject this link because another server uses its id. `configured` holds the addresses of the `server.N`
+/// line.
+pub(super) fn is_taken(
+    zab: &Leader,
+    links: &Links,
+    now: Instant,
+    link: LinkId,
+    server: ServerId,
+    configured: &[IpAddr],
+) -> bool {
+    let Some((present, follows)) = rival(zab, links, now, link, server) else { return false };
+    let is_configured = |peer: SocketAddr| configured.contains(&peer.ip().to_canonical());
+    let is_taken = !links.peer(link).is_some_and(is_configured) && (follows || is_configured(present));
+    if is_taken {
+        tracing::warn!(
+            target: "ensemble",
+            server = server.0, peer = ?links.peer(link), %present,
+            "a server with the id of a connected member has connected from another address, closing its connection"
+        );
+    }
+    is_taken
+}
+
+/// Logs a warning if the server that has just identified itself is a stranger.
+pub(super) fn log_if_stranger(zab: &Leader, links: &Links, link: LinkId) {
+    if let (Some(server), Some(peer)) = (zab.stranger(link), links.peer(link)) {
+        tracing::warn!(
+            target: "ensemble",
+            server = server.0, %peer, "a server that is not in the configuration has connected and will receive all data"
+        );
+    }
+}
+
+/// Whether the leader trusts nothing that this learner says about its clients.
+pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
+    zab.stranger(link).is_some() && cx.strangers() != Strangers::Accepted
+}
+
+/// Removes untrusted identities from a stranger's request. Returns false if the request must be dropped, because a
+/// response would reach the session's real client on another server.
+pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &mut LearnerRequest) -> bool {
+    let Some(server) = zab.stranger(link) else { return true };
+    if cx.strangers() == Strangers::Accepted {
+        learner.identities.retain(|id| !is_super(id));
+        return true;
+    }
+    let (session, sessions) = (learner.request.session, cx.core.pipeline().sessions());
+    let may_act = match learner.request.op {
+        OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
+        // A `sync` uses no session. The learner matches answers by order, so a dropped one would block later ones.
+        OpCode::SYNC => return true,
+        OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
+        _ => learner.identities.iter().all(|id| id.scheme == "ip"),
+    };
+    learner.identities.clear();
+    if may_act {
+        return can_take_session(zab, cx, link, session);
+    }
+    // Only the learner knows its local sessions.
+    let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(learner.owner);
+    learner.owner = Owner::BARRED;
+    is_held_here
+}
+
+/// Whether a learner may use this session: a stranger only if nobody else holds it.
+pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, session: SessionId) -> bool {
+    if !is_limited(zab, cx, link) {
+        return true;
+    }
+    match cx.core.pipeline().sessions().owner(session) {
+        None => true,
+        Some(owner) if owner == Owner::learner(link.0) => true,
+        Some(owner) => owner.as_learner().is_some_and(|other| !zab.has_link(LinkId(other))),
+    }
+}
+
+/// Whether the session id has the prefix of `server`, and no member uses the same prefix.
+fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool {
+    let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
+    let mut members = [Some(cx.configurations.active()), cx.configurations.last_seen()]
+        .into_iter()
+        .flatten()
+        .flat_map(|membership| membership.members.keys());
+    is_of(server) && !members.any(|member| is_of(*member))
+}
+
+/// Whether this identity is the global or the SASL super user.
+fn is_super(id: &Id<'_>) -> bool {
+    id.scheme == "super" || id.scheme == "sasl" && id.id == "super"
+}

@@ -1,0 +1,53 @@
+//! The lease: until when shards may answer clients without asking the replica.
+//!
+//! Every member has a lease, which its leader or its quorum renews with each ping. A member that was suspended (SIGSTOP, a migrated virtual
+//! machine) or partitioned may have been replaced, and its clients' sessions may have expired. Each shard checks the lease by its own
+//! clock, and delays answers after it has expired until it is renewed or the member steps down.
+
+use super::options::MemberOptions;
+use crate::time::Instant;
+
+/// The lease that the shards were told, and the detection of suspensions.
+pub(crate) struct Lease {
+    /// `Instant(0)` without a lease.
+    until: Instant,
+    /// Whether it was logged that the current lease has expired.
+    has_logged_expiry: bool,
+    last_event: Instant,
+}
+
+impl Lease {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { until: Instant(0), has_logged_expiry: false, last_event: now }
+    }
+
+    pub(super) const fn until(&self) -> Instant {
+        self.until
+    }
+
+    /// Takes the lease that the role has confirmed, at the end of a turn. It is not extended while a reconfiguration
+    /// holds back committed transactions (`is_held_back`), because they may end sessions.
+    pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
+        let confirmed = confirmed.unwrap_or(Instant(0));
+        if confirmed <= self.until || !is_held_back() {
+            self.until = confirmed;
+        }
+    }
+
+    /// Warns once per expiry. Otherwise nothing would explain why clients of a lagging member wait.
+    pub(super) fn log_if_expired(&mut self, now: Instant) {
+        let has_expired = Instant(0) < self.until && self.until < now;
+        if !std::mem::replace(&mut self.has_logged_expiry, has_expired) && has_expired {
+            tracing::warn!(
+                target: "ensemble",
+                "leader or quorum is slow to respond, delaying responses to clients; check the network and tickTime"
+            );
+        }
+    }
+
+    /// Takes the time of an event, and returns whether this process was suspended before it. A member has several
+    /// events per tick, so half a tick without one is a suspension.
+    pub(super) fn note_event(&mut self, now: Instant, options: &MemberOptions) -> bool {
+        now.since(std::mem::replace(&mut self.last_event, now)).as_millis() > u128::from(options.tick_ms / 2)
+    }
+}

@@ -1,0 +1,157 @@
+//! The role of a member during an election. If that takes long, it may serve read-only clients.
+
+use std::time::Duration;
+
+use super::context::Context;
+use super::doubt;
+use crate::election::LOST;
+use crate::ids::{ServerId, SessionId, Zxid};
+use crate::pipeline::ReadOnlyReopened;
+use crate::replica::batch::ReplyKind;
+use crate::replica::core::{ClientRequest, Core, clients, request_of};
+use crate::replica::message::{Connect, Standing, Write};
+use crate::time::Instant;
+
+/// Minimum time without a leader before serving read-only clients, as in Apache.
+const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
+
+/// Ticks after which a member that does not vote logs which answers it is waiting for.
+const WAIT_TICKS: u32 = 5;
+
+/// The state of a member in an election.
+pub(crate) struct Looking {
+    since: Instant,
+    is_read_only: bool,
+    /// Whether it has logged which voters it is waiting for.
+    has_logged_wait: bool,
+}
+
+impl Looking {
+    /// Starts an election, or accepts the designated leader. A member in doubt listens before it votes.
+    pub(super) fn start(cx: &mut Context<'_>) -> Self {
+        let (now, log_end, epochs) = (cx.now(), cx.core.log_end(), cx.disk.epochs());
+        assert_eq!(
+            log_end,
+            cx.history.last_record(),
+            "a member that votes has applied its whole log, and logged what it has applied"
+        );
+        cx.stats.count_election();
+        // As in `zab`, a record of an epoch implies that epoch's initial history. Voting with a lower epoch could elect
+        // a leader that this server's ACKEPOCH then shows to be behind.
+        let current = epochs.current.max(log_end.epoch());
+        if let Some(leader) = take_designated(cx) {
+            cx.election.designate(leader, log_end, current);
+        } else if cx.refusal.has_refused() {
+            cx.election.start(now, LOST, current);
+        } else if doubt::is_in_doubt(cx) {
+            cx.election.listen(now, log_end, [current, epochs.accepted], epochs.in_doubt);
+        } else {
+            cx.election.start(now, log_end, current);
+        }
+        Self { since: now, is_read_only: false, has_logged_wait: false }
+    }
+
+    pub(super) const fn since(&self) -> Instant {
+        self.since
+    }
+
+    /// Whether the server serves read-only clients.
+    pub(super) const fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    pub(super) fn check_deadlines(&mut self, cx: &mut Context<'_>) {
+        let waited = cx.now().since(self.since);
+        let patience = cx.options.ticks(1).max(READ_ONLY_PATIENCE_MIN);
+        if cx.options.read_only_mode && !self.is_read_only && waited >= patience {
+            self.enter_read_only(cx.core);
+        }
+        if !self.has_logged_wait && waited >= cx.options.ticks(WAIT_TICKS) {
+            self.log_missing_voters(cx);
+        }
+    }
+
+    /// Apache's `QuorumPeer.run` and `ReadOnlyZooKeeperServer`.
+    fn enter_read_only(&mut self, core: &mut Core) {
+        self.is_read_only = true;
+        tracing::warn!(target: "ensemble", "no leader found, serving read-only clients");
+        core.publish_head();
+        core.announce(Standing::ReadOnly);
+    }
+
+    /// Leaves read-only mode, if the server is in it. Its clients have to reconnect.
+    pub(super) fn end_read_only(&mut self, core: &mut Core) {
+        if std::mem::take(&mut self.is_read_only) {
+            core.drop_batches();
+            core.pipeline_mut().forget_local();
+            core.announce(Standing::Looking);
+        }
+    }
+
+    fn log_missing_voters(&mut self, cx: &Context<'_>) {
+        let missing: Vec<_> = cx.election.waits_for().map(|voter| voter.0).collect();
+        if missing.is_empty() {
+            return;
+        }
+        self.has_logged_wait = true;
+        tracing::warn!(
+            target: "ensemble",
+            ?missing,
+            "not voting until the missing voters answer or there is a leader: this member may have lost acknowledged writes. Start the \
+             missing voters. If they are lost for good, or this member is new, create the file `initialize` in its dataDir and restart it: \
+             it then votes with the data that it has"
+        );
+    }
+
+    pub(super) fn handle_request(&self, core: &mut Core, bodies: &[u8], request: &ClientRequest) {
+        match request {
+            _ if !self.is_read_only => core.turn_away(request.connection()),
+            ClientRequest::Connect(connect) => connect_read_only(core, connect),
+            ClientRequest::Write(write) => refuse_write(core, bodies, write),
+        }
+    }
+}
+
+/// Takes the designated leader, provided it is a voter.
+fn take_designated(cx: &mut Context<'_>) -> Option<ServerId> {
+    let leader = cx.handover.take_designated()?;
+    // A member whose history is in doubt does not lead, even if a leader designates it.
+    let may_lead = leader != cx.options.my_id || !doubt::is_in_doubt(cx);
+    (may_lead && cx.configurations.active().is_participant(leader)).then_some(leader)
+}
+
+/// Handles a client's handshake in read-only mode.
+fn connect_read_only(core: &mut Core, connect: &Connect) {
+    let Connect { connection, session, timeout_ms, handed, .. } = *connect;
+    core.open_mut().note_handed(handed);
+    if clients::close_if_ahead(core, connect, Zxid::ZERO) {
+        return;
+    }
+    if session == SessionId::NONE {
+        return clients::open_local_session(core, connect);
+    }
+    let Some(password) = connect.password else {
+        return core.reply(connection, ReplyKind::Refused);
+    };
+    let now = core.now().instant;
+    match core.pipeline_mut().reopen_read_only(now, session, &password, timeout_ms, connection.owner()) {
+        ReadOnlyReopened::Here(reopened) => clients::reply_reopened(core, connection, session, reopened),
+        ReadOnlyReopened::Close => core.reply(connection, ReplyKind::Close),
+    }
+}
+
+/// Rejects a write in read-only mode. Only closing a local session is allowed.
+fn refuse_write(core: &mut Core, bodies: &[u8], write: &Write) {
+    core.open_mut().note_handed(write.handed);
+    let frame_start = core.open().frames_len();
+    let done = core.with_sink(|pipeline, sink| pipeline.process_read_only(&request_of(bodies, write), sink.reply));
+    core.open_mut().reply_with_frame(write.connection, frame_start, done.close);
+    clients::close_ended(core, done.ended, Some(write.connection));
+}
+
+#[cfg(test)]
+impl Looking {
+    pub(super) const fn has_logged_wait(&self) -> bool {
+        self.has_logged_wait
+    }
+}

@@ -1,0 +1,99 @@
+//! The settings of an ensemble member.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::ids::ServerId;
+use crate::quorum::{ChangeRules, Membership};
+use crate::zab::HistoryOptions;
+
+/// Ensemble settings, filled in by `config`.
+#[derive(Clone, Debug)]
+pub struct EnsembleOptions {
+    /// This server.
+    pub my_id: ServerId,
+    /// The active configuration at startup: all servers, including this one.
+    pub membership: Arc<Membership>,
+    /// A newer proposed configuration at startup, which may already be committed (Apache's `.dynamic.next`).
+    pub last_seen: Option<Arc<Membership>>,
+    /// Rules that every configuration must satisfy.
+    pub change_rules: ChangeRules,
+    /// `tickTime`, milliseconds.
+    pub tick_ms: u32,
+    /// `initLimit`: ticks that a learner may take to connect and synchronize.
+    pub init_limit: u32,
+    /// `syncLimit`: ticks after which a silent peer times out.
+    pub sync_limit: u32,
+    /// `fastleader.minNotificationInterval`, milliseconds.
+    pub notification_min_ms: u64,
+    /// `fastleader.maxNotificationInterval`, milliseconds.
+    pub notification_max_ms: u64,
+    /// How long a server that sees a quorum for its vote waits for a better one, milliseconds (`finalizeWait`).
+    pub finalize_wait_ms: u64,
+    /// `leader.maxTimeToWaitForEpoch`, milliseconds; `None`: no limit of its own.
+    pub epoch_wait_max_ms: Option<u64>,
+    /// `readonlymode.enabled`: whether read-only clients are served without a leader.
+    pub read_only_mode: bool,
+    /// `localSessionsEnabled`.
+    pub local_sessions: bool,
+    /// `localSessionsUpgradingEnabled`.
+    pub local_session_upgrading: bool,
+    /// `zoo.quorum.acceptUnknown`: whether non-members may follow. With `reconfigEnabled` they may anyway, but the
+    /// leader does not trust them.
+    pub accept_unknown: bool,
+    /// `forceSnapshotSync`: whether a leader always sends a snapshot.
+    pub force_snapshot_sync: bool,
+    /// Limits for the committed transactions kept for reconnecting learners.
+    pub history: HistoryOptions,
+    /// Maximum payload of a quorum packet, in bytes (`jute.maxbuffer` plus the leader's overhead).
+    pub packet_bytes_max: usize,
+    /// The operator has declared this server new (file `initialize`), so it votes although it has no data.
+    pub is_new: bool,
+    /// Where this server's data is, for messages.
+    pub data_folders: Vec<PathBuf>,
+}
+
+/// Those [`EnsembleOptions`] that a running member needs and that never change.
+pub(crate) struct MemberOptions {
+    pub(super) my_id: ServerId,
+    pub(super) change_rules: ChangeRules,
+    pub(super) tick_ms: u32,
+    pub(super) init_limit: u32,
+    pub(super) sync_limit: u32,
+    pub(super) finalize_wait_ms: u64,
+    pub(super) epoch_wait_max_ms: Option<u64>,
+    pub(super) read_only_mode: bool,
+    pub(super) accept_unknown: bool,
+    pub(super) force_snapshot_sync: bool,
+    pub(super) packet_bytes_max: usize,
+    pub(super) is_new: bool,
+    pub(super) data_folders: Vec<PathBuf>,
+    /// The replica's seed, which is drawn at random at each start.
+    pub(super) seed: u64,
+}
+
+impl MemberOptions {
+    pub(super) fn new(options: EnsembleOptions, seed: u64) -> Self {
+        Self {
+            my_id: options.my_id,
+            change_rules: options.change_rules,
+            tick_ms: options.tick_ms,
+            init_limit: options.init_limit,
+            sync_limit: options.sync_limit,
+            finalize_wait_ms: options.finalize_wait_ms,
+            epoch_wait_max_ms: options.epoch_wait_max_ms,
+            read_only_mode: options.read_only_mode,
+            accept_unknown: options.accept_unknown,
+            force_snapshot_sync: options.force_snapshot_sync,
+            packet_bytes_max: options.packet_bytes_max,
+            is_new: options.is_new,
+            data_folders: options.data_folders,
+            seed,
+        }
+    }
+
+    pub(super) fn ticks(&self, count: u32) -> Duration {
+        Duration::from_millis(u64::from(self.tick_ms)) * count
+    }
+}

@@ -1,0 +1,94 @@
+//! What leaders and learners share in a reconfiguration, and the configuration in `/zookeeper/config`.
+
+use std::sync::Arc;
+
+use super::context::{Context, Step, StepDown};
+use crate::ids::ServerId;
+use crate::pipeline::CONFIG_PATH;
+use crate::quorum::{self, Membership};
+
+/// Where the state in memory has just come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DataSource {
+    Disk,
+    Leader,
+}
+
+pub(super) fn parse(text: &[u8]) -> Option<Membership> {
+    Membership::parse_text(std::str::from_utf8(text).ok()?).ok()
+}
+
+/// Whether `leader` is a voter in `after` and its quorum addresses are unchanged.
+pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Membership) -> bool {
+    let Some(new) = after.members.get(&leader).filter(|member| member.is_participant()) else { return false };
+    let quorum =
+        |member: &quorum::Member| -> Vec<_> { member.addresses.iter().map(|address| address.quorum.clone()).collect() };
+    before.members.get(&leader).is_none_or(|old| quorum(old) == quorum(new))
+}
+
+/// Answers the client that asked for a reconfiguration. Call it when this server and a quorum of the new configuration
+/// have saved it: from then on this quorum can start without the removed members.
+///
+/// Returns the planned step down (`leaves`) only if there was no such client. Otherwise it follows in a later turn,
+/// because stepping down closes all connections before the answer is sent.
+pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
+    let is_answered = cx.core.release_configuration();
+    cx.publish_ready();
+    leaves.take_if(|_| !is_answered).map_or(Ok(()), Err)
+}
+
+/// Writes the active configuration to `/zookeeper/config`, as Apache does (`initConfigInZKDatabase`). Leaves the znode
+/// unchanged if a transaction has already written the same text.
+pub(super) fn write_config_znode(cx: &mut Context<'_>) {
+    let active = cx.configurations.active();
+    let (text, now) = (active.to_text(), cx.core.now().wall);
+    let shown = cx.core.pipeline().view().znode(CONFIG_PATH);
+    if shown.and_then(|znode| znode.data()) != Some(text.as_bytes()) {
+        cx.core.pipeline_mut().set_config(now, &text, active.version, &mut Vec::new());
+    }
+}
+
+/// Call this when the state was loaded or replaced. A newer configuration in the data becomes the last seen one, and
+/// clients are shown the active one.
+pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
+    let newer = newer_in_data(cx, source);
+    write_config_znode(cx);
+    if let Some(newer) = newer {
+        cx.configurations.set_last_seen(cx.core, cx.election, newer);
+    }
+}
+
+/// The configuration in `/zookeeper/config`, if it is newer than this server's files (lost, replaced or not writable). It counts as
+/// proposed, because the log does not show whether it was committed. It is ignored if the data comes from other machines, because this
+/// server must not connect to them. That cannot be if the leader has just sent the data.
+fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
+    let newest = cx.configurations.newest();
+    let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;
+    if recovered.version <= newest.version || !Membership::is_reconfiguration(recovered.version) {
+        return None;
+    }
+    let (members, version) = (recovered.to_text().replace('\n', " "), recovered.version);
+    if source == DataSource::Disk && newest.has_moved(cx.options.my_id, &recovered) {
+        tracing::warn!(
+            target: "ensemble",
+            %members, "ignoring the configuration in the data, because its addresses differ from those in zoo.cfg"
+        );
+        return None;
+    }
+    if !cx.is_reconfig_enabled() {
+        tracing::warn!(
+            target: "ensemble",
+            %members, "ignoring the newer configuration in the data, because reconfigEnabled is false"
+        );
+        return None;
+    }
+    if !recovered.same_members(newest) {
+        tracing::warn!(
+            target: "ensemble",
+            %members,
+            "the data has a newer configuration than zoo.cfg and its dynamic files, so a leader needs a quorum of both; if zoo.cfg \
+             is right, add the line version={version:x} to its members"
+        );
+    }
+    Some(Arc::new(recovered))
+}

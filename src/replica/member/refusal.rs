@@ -1,0 +1,58 @@
+//! The backoff of a member that has refused its leader. `following/refusing.rs` explains when it does.
+
+use std::time::Duration;
+
+use crate::time::Instant;
+
+/// Initial backoff after refusing a leader. It doubles up to `RETRY_MAX`, because each attempt costs the leader a
+/// snapshot.
+const RETRY_MIN: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(3600);
+
+/// Whether a leader was refused and none has been followed since. `wait` is the length of the last backoff.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Refusal {
+    #[default]
+    None,
+    /// The member does not look for a leader.
+    Waiting { until: Instant, wait: Duration },
+    /// The member looks for a leader again, without a vote.
+    Retrying { wait: Duration },
+}
+
+impl Refusal {
+    pub(super) const fn has_refused(self) -> bool {
+        !matches!(self, Self::None)
+    }
+
+    /// When this server resumes looking for a leader.
+    pub(super) const fn waits_until(self) -> Option<Instant> {
+        match self {
+            Self::Waiting { until, .. } => Some(until),
+            Self::None | Self::Retrying { .. } => None,
+        }
+    }
+
+    /// Starts the next backoff.
+    pub(super) fn refuse(&mut self, now: Instant) {
+        let wait = match *self {
+            Self::None => RETRY_MIN,
+            Self::Waiting { wait, .. } | Self::Retrying { wait } => (wait * 2).min(RETRY_MAX),
+        };
+        *self = Self::Waiting { until: now + wait, wait };
+    }
+
+    /// Ends the backoff if it has expired.
+    pub(super) fn tick(&mut self, now: Instant) {
+        if let Self::Waiting { until, wait } = *self
+            && now >= until
+        {
+            *self = Self::Retrying { wait };
+        }
+    }
+
+    /// The member follows a leader again.
+    pub(super) const fn clear(&mut self) {
+        *self = Self::None;
+    }
+}

@@ -1,0 +1,40 @@
+//! Replaces the state in memory, with the leader's snapshot or with what a truncated log contains.
+
+use super::context::Context;
+use super::reconfiguring::{self, DataSource};
+use crate::ids::Zxid;
+use crate::replica::event::Reloaded;
+use crate::tree::Version;
+
+/// Installs the leader's snapshot: in memory at once, and on disk when the storage reports it. A server that stops in
+/// between recovers its old state. `is_foreign` means that the snapshot contains none of the local data.
+pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool) {
+    let version = replace_state(cx, zxid, state, DataSource::Leader);
+    cx.core.pipeline_mut().begin_fuzzy();
+    cx.core.publish_head();
+    cx.history.reset(zxid);
+    tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
+    cx.disk.install(cx.core, zxid, version, is_foreign);
+}
+
+/// Takes the state that the storage has reloaded after truncating the log to `zxid`.
+pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) {
+    replace_state(cx, zxid, state, DataSource::Disk);
+    cx.core.room_mut().restart();
+    cx.history.truncate(zxid);
+    if cx.history.last_record() != zxid {
+        // After a failed snapshot installation, the history belongs to that snapshot and does not match the log.
+        cx.history.reset(zxid);
+    }
+}
+
+/// Returns the version to save. It keeps the configuration written by the last reconfiguration, even if that is not
+/// active yet. If this server cannot save its configuration files, it finds the configuration there on restart.
+fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
+    let now = cx.now();
+    cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);
+    let received = cx.core.pipeline_mut().cut();
+    reconfiguring::reconcile_with_data(cx, source);
+    cx.core.restart_log_at(zxid);
+    received
+}

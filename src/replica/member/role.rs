@@ -1,0 +1,60 @@
+//! A member's roles, and which may follow which.
+
+use super::following::Following;
+use super::leading::Leading;
+use super::looking::Looking;
+use crate::replica::message::Standing;
+
+/// A member's current role, with the data that ends with it.
+pub(crate) enum Role {
+    /// After startup or after leaving a role: waits for pending storage writes before starting an election.
+    Settling,
+    /// In an election.
+    Looking(Looking),
+    /// Elected as leader.
+    Leading(Box<Leading>),
+    /// Follower or observer.
+    Following(Box<Following>),
+}
+
+impl Role {
+    /// Changes the role, and returns the previous one. Nothing else assigns a role.
+    ///
+    /// # Panics
+    /// If `next` cannot follow the current role.
+    pub(super) fn enter(&mut self, next: Self) -> Self {
+        let is_allowed = match self {
+            Self::Settling => matches!(next, Self::Looking(_)),
+            Self::Looking(_) => !matches!(next, Self::Looking(_)),
+            Self::Leading(_) | Self::Following(_) => matches!(next, Self::Settling),
+        };
+        let (from, to) = (self.name(), next.name());
+        assert!(is_allowed, "a member cannot change from {from} to {to}");
+        tracing::debug!(target: "ensemble", from, to, "role changed");
+        std::mem::replace(self, next)
+    }
+
+    const fn name(&self) -> &'static str {
+        match self {
+            Self::Settling => "settling",
+            Self::Looking(_) => "looking",
+            Self::Leading(_) => "leading",
+            Self::Following(_) => "following",
+        }
+    }
+
+    /// Whether the member leads or follows, even if it serves no clients yet.
+    pub(super) const fn has_leader(&self) -> bool {
+        matches!(self, Self::Leading(_) | Self::Following(_))
+    }
+
+    /// The role as clients see it.
+    pub(super) fn standing(&self) -> Standing {
+        match self {
+            Self::Looking(looking) if looking.is_read_only() => Standing::ReadOnly,
+            Self::Settling | Self::Looking(_) => Standing::Looking,
+            Self::Leading(leading) => leading.standing(),
+            Self::Following(following) => following.standing(),
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! [`Member`] owns the current role and everything that outlives it, and runs the role.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::backoff::Backoff;
+use super::configurations::Configurations;
+use super::context::{Context, Step, StepDown};
+use super::disk::Disk;
+use super::full_disk::FullDisk;
+use super::handover::Handover;
+use super::leading::Leading;
+use super::lease::Lease;
+use super::options::{EnsembleOptions, MemberOptions};
+use super::reconfiguring::{self, DataSource};
+use super::refusal::Refusal;
+use super::role::Role;
+use super::stats::Stats;
+use super::{advice, doubt, events, transitions};
+use crate::election::{self, Election};
+use crate::ids::SessionId;
+use crate::pipeline;
+use crate::replica::core::{ClientRequest, Core, Launch, clients};
+use crate::replica::event::{Event, LearnerRank, LinkId};
+use crate::replica::message::{ConnectionId, EnsembleReport, Standing};
+use crate::storage::epochs::Epochs;
+use crate::time::Instant;
+use crate::zab::{History, LearnerStatus};
+
+/// Maximum batches in flight. Further writes collect in the next, larger batch. A standalone server has only one, but
+/// reaching a quorum takes longer than a disk sync.
+const BATCHES_IN_FLIGHT_MAX: usize = 4;
+
+/// What an ensemble member has in addition to the [`Core`].
+pub(crate) struct Member {
+    role: Role,
+    options: MemberOptions,
+    election: Election,
+    history: History,
+    disk: Disk,
+    configurations: Configurations,
+    handover: Handover,
+    backoff: Backoff,
+    full_disk: FullDisk,
+    refusal: Refusal,
+    lease: Lease,
+    stats: Stats,
+}
+
+/// Events.
+impl Member {
+    /// Makes the server with this `core` a member, and starts its first election.
+    pub(crate) fn join(core: &mut Core, options: EnsembleOptions, seed: u64, epochs: Epochs, history: History) -> Self {
+        assert_eq!(history.last_processed(), core.log_end(), "the history ends where the tree does");
+        let now = core.now().instant;
+        core.pipeline_mut().join(pipeline::Ensemble {
+            server_id: options.my_id,
+            local_sessions: options.local_sessions,
+            local_sessions_upgrading: options.local_session_upgrading,
+        });
+        let mut election = Election::new(election::Options {
+            reconfig_enabled: core.pipeline().options().reconfig_enabled,
+            finalize_wait_ms: options.finalize_wait_ms,
+            notification_interval_min_ms: options.notification_min_ms,
+            notification_interval_max_ms: options.notification_max_ms,
+            ..election::Options::new(options.my_id, options.membership.clone())
+        });
+        election.set_membership(now, options.membership.clone(), options.last_seen.clone());
+        let mut member = Self {
+            role: Role::Settling,
+            election,
+            history,
+            disk: Disk::new(epochs),
+            configurations: Configurations::new(options.membership.clone(), options.last_seen.clone()),
+            options: MemberOptions::new(options, seed),
+            handover: Handover::default(),
+            backoff: Backoff::default(),
+            full_disk: FullDisk::default(),
+            refusal: Refusal::default(),
+            lease: Lease::new(now),
+            stats: Stats::default(),
+        };
+        reconfiguring::reconcile_with_data(&mut member.split(core).1, DataSource::Disk);
+        core.publish_head();
+        member.settle(core);
+        member
+    }
+
+    pub(super) const fn split<'a>(&'a mut self, core: &'a mut Core) -> (&'a mut Role, Context<'a>) {
+        let cx = Context {
+            core,
+            options: &self.options,
+            election: &mut self.election,
+            history: &mut self.history,
+            disk: &mut self.disk,
+            configurations: &mut self.configurations,
+            handover: &mut self.handover,
+            backoff: &mut self.backoff,
+            full_disk: &mut self.full_disk,
+            refusal: &mut self.refusal,
+            lease: &mut self.lease,
+            stats: &mut self.stats,
+        };
+        (&mut self.role, cx)
+    }
+
+    /// Lets the role do some work, and steps down if it asks for that.
+    fn run(&mut self, core: &mut Core, work: impl FnOnce(&mut Role, &mut Context<'_>) -> Step) {
+        let (role, mut cx) = self.split(core);
+        if let Err(step_down) = work(role, &mut cx) {
+            transitions::step_down(role, &mut cx, step_down);
+        }
+    }
+
+    /// Takes the time of an event. After a suspension, the messages that arrive now may be old.
+    pub(crate) fn note_time(&mut self, now: Instant) {
+        if self.lease.note_event(now, &self.options) {
+            match &mut self.role {
+                Role::Settling | Role::Looking(_) => {}
+                Role::Leading(leading) => leading.handle_wake_up(now),
+                Role::Following(following) => following.handle_wake_up(now),
+            }
+        }
+    }
+
+    /// Handles an event of the storage or of another server. Call [`Self::drive`] after this and every other event.
+    pub(crate) fn handle(&mut self, core: &mut Core, event: Event) {
+        self.run(core, |role, cx| events::handle(role, cx, event));
+    }
+
+    pub(crate) fn handle_request(&mut self, core: &mut Core, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
+        match &mut self.role {
+            Role::Settling => core.turn_away(request.connection()),
+            Role::Looking(looking) => looking.handle_request(core, bodies, &request),
+            Role::Following(following) => following.handle_request(core, bodies, &request),
+            Role::Leading(_) => self.run_leader(core, |leading, cx| leading.handle_request(cx, bodies, request)),
+        }
+    }
+
+    /// Like [`Self::run`], for work that only a leader has.
+    fn run_leader(&mut self, core: &mut Core, work: impl FnOnce(&mut Leading, &mut Context<'_>) -> Step) {
+        self.run(core, |role, cx| if let Role::Leading(leading) = role { work(leading, cx) } else { Ok(()) });
+    }
+
+    pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
+        // Do not close before the `closeSession` response. It may wait for the disk or, for a learner's local session,
+        // for the leader's responses to earlier requests.
+        clients::touch(core, connection, session, at, || match &self.role {
+            Role::Settling => true,
+            Role::Looking(looking) => !looking.is_read_only(),
+            Role::Leading(leading) => !leading.is_deciding() || leading.owes_close(session, connection),
+            Role::Following(following) => !following.is_serving() || following.owes_answers(session),
+        });
+    }
+
+    pub(crate) fn tick(&mut self, core: &mut Core) {
+        let now = core.now().instant;
+        self.lease.log_if_expired(now);
+        self.run(core, |role, cx| match role {
+            Role::Settling => Ok(()),
+            Role::Looking(looking) => {
+                looking.check_deadlines(cx);
+                Ok(())
+            }
+            Role::Leading(leading) => leading.leave_if_due(cx),
+            Role::Following(following) => following.leave_if_due(cx),
+        });
+        self.election.tick(now);
+        match &mut self.role {
+            Role::Settling => {
+                self.full_disk.tick(now);
+                self.refusal.tick(now);
+            }
+            Role::Looking(_) => {}
+            Role::Leading(leading) => leading.tick(now, self.options.ticks(1), &self.history),
+            Role::Following(following) => following.tick(core),
+        }
+        self.drive(core);
+        clients::expire_local_sessions(core);
+        self.run_leader(core, Leading::maintain);
+    }
+
+    /// Makes a learner leave the ensemble, because it cannot reject committed writes.
+    ///
+    /// It rejoins after a pause, because only the leader's transactions can delete znodes here. It does not leave while
+    /// receiving a snapshot, because installing the snapshot frees the old state.
+    pub(crate) fn handle_memory_exhausted(&mut self, core: &mut Core) {
+        self.run(core, |role, cx| match role {
+            Role::Following(following) if following.is_serving() => {
+                cx.full_disk.abstain_for_memory(cx.now(), cx.options);
+                cx.election.abstain();
+                Err(StepDown::because("there is no memory for more data: raise the memory limit, or delete znodes"))
+            }
+            _ => Ok(()),
+        });
+    }
+
+    /// Performs the actions of the leader, the learner and the election until none remain.
+    pub(crate) fn drive(&mut self, core: &mut Core) {
+        loop {
+            self.run(core, |role, cx| match role {
+                Role::Settling | Role::Looking(_) => Ok(()),
+                Role::Leading(leading) => leading.drive(cx),
+                Role::Following(following) => following.drive(cx),
+            });
+            let (role, mut cx) = self.split(core);
+            if let Some(action) = cx.election.poll() {
+                events::perform_election(role, &mut cx, action);
+            } else if !transitions::start_election_if_settled(role, &mut cx) {
+                return;
+            }
+        }
+    }
+
+    /// Ends a turn: launches the open batch, and sends what the turn has buffered.
+    pub(crate) fn settle(&mut self, core: &mut Core) {
+        self.run_leader(core, Leading::continue_endings);
+        if core.queue().len() < BATCHES_IN_FLIGHT_MAX && !core.open().is_empty() {
+            match &mut self.role {
+                Role::Settling | Role::Looking(_) => core.launch(Launch::default()),
+                Role::Leading(leading) => leading.launch(core),
+                Role::Following(following) => following.launch(core, &self.configurations),
+            }
+        }
+        // Read-only clients are served without a lease.
+        core.publish_ready((self.standing() != Standing::ReadOnly).then(|| self.lease.until()));
+        self.drive(core);
+        // All received events are handled, so the election can finish early.
+        while self.election.turn_ended() {
+            self.drive(core);
+        }
+        self.disk.keep_log(core, self.leading().and_then(Leading::log_needed));
+        self.run(core, |role, cx| match role {
+            Role::Settling | Role::Looking(_) => Ok(()),
+            Role::Leading(leading) => {
+                leading.flush(cx.core);
+                Ok(())
+            }
+            Role::Following(following) => following.flush(cx.core),
+        });
+        core.meter_mut().end_turn();
+        let confirmed = match &self.role {
+            Role::Settling | Role::Looking(_) => None,
+            Role::Leading(leading) => leading.lease(),
+            Role::Following(following) => following.lease(),
+        };
+        self.lease.update(confirmed, || core.queue().is_held_by_configuration());
+    }
+}
+
+/// Queries. [`Replica`](crate::replica::Replica) documents those that it passes on.
+impl Member {
+    pub(super) fn leading(&self) -> Option<&Leading> {
+        if let Role::Leading(leading) = &self.role { Some(leading) } else { None }
+    }
+
+    /// The next deadline of the election or the current role.
+    pub(crate) fn timer(&self) -> Option<Instant> {
+        let of_role = match &self.role {
+            Role::Settling => self.full_disk.abstains_until().max(self.refusal.waits_until()),
+            Role::Looking(_) => None,
+            Role::Leading(leading) => leading.timer(),
+            Role::Following(following) => following.timer(),
+        };
+        of_role.into_iter().chain(self.election.timer()).min()
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        self.role.standing()
+    }
+
+    pub(crate) const fn serves_until(&self) -> Instant {
+        self.lease.until()
+    }
+
+    pub(crate) fn is_drained(&self, core: &Core) -> bool {
+        self.leading().is_none_or(|leading| leading.is_drained(core))
+    }
+
+    pub(crate) fn read_pause(&self) -> Duration {
+        if let Role::Following(following) = &self.role { following.read_pause() } else { Duration::ZERO }
+    }
+
+    pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
+        self.leading().into_iter().flat_map(Leading::learners)
+    }
+
+    pub(crate) fn learner_rank(&self, link: LinkId) -> LearnerRank {
+        self.leading().map_or(LearnerRank::Stranger, |leading| leading.rank(link))
+    }
+
+    pub(crate) fn is_in_doubt(&self, core: &Core) -> bool {
+        doubt::is_doubtful(&self.options, self.disk.epochs(), core.log_end())
+    }
+
+    pub(crate) const fn has_refused(&self) -> bool {
+        self.refusal.has_refused()
+    }
+
+    pub(crate) const fn commits(&self) -> u64 {
+        self.stats.commits()
+    }
+
+    pub(crate) fn log_kept_files(&self) {
+        advice::log_kept_files(&self.options.data_folders);
+    }
+
+    pub(crate) fn report(&self, core: &Core) -> EnsembleReport {
+        let voters = self.configurations.active().participants().count() as u64;
+        let report = self.stats.report(self.standing(), voters, core.pipeline().digest_mismatches());
+        match &self.role {
+            Role::Settling | Role::Looking(_) => report,
+            Role::Leading(leading) => {
+                leading.complete_report(EnsembleReport { leader: Some(self.options.my_id), ..report })
+            }
+            Role::Following(following) => following.complete_report(report),
+        }
+    }
+}
+
+#[cfg(test)]
+impl Member {
+    pub(super) const fn role(&self) -> &Role {
+        &self.role
+    }
+
+    pub(super) const fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub(super) const fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    pub(super) const fn configurations(&self) -> &Configurations {
+        &self.configurations
+    }
+
+    pub(super) const fn options_mut(&mut self) -> &mut MemberOptions {
+        &mut self.options
+    }
+}

@@ -1,0 +1,68 @@
+//! A member's counters for monitoring.
+
+use crate::ids::Epoch;
+use crate::replica::core::SyncKind;
+use crate::replica::message::{EnsembleReport, Standing, SyncCounts};
+
+/// The figures of [`EnsembleReport`] that outlive a role.
+#[derive(Default)]
+pub(crate) struct Stats {
+    /// The epoch of the leader under which this member serves or served last.
+    epoch: Epoch,
+    elections: u64,
+    election_ms: Option<u64>,
+    commits: u64,
+    syncs: SyncCounts,
+}
+
+impl Stats {
+    pub(super) const fn count_election(&mut self) {
+        self.elections += 1;
+    }
+
+    pub(super) const fn record_election_ms(&mut self, took_ms: u64) {
+        self.election_ms = Some(took_ms);
+    }
+
+    pub(super) const fn begin_epoch(&mut self, epoch: Epoch) {
+        self.epoch = epoch;
+        self.commits = 0;
+    }
+
+    pub(super) const fn count_commit(&mut self) {
+        self.commits += 1;
+    }
+
+    pub(super) const fn commits(&self) -> u64 {
+        self.commits
+    }
+
+    pub(super) const fn count_sync(&mut self, kind: SyncKind) {
+        match kind {
+            SyncKind::Diff => self.syncs.diffs += 1,
+            SyncKind::Snapshot => self.syncs.snapshots += 1,
+        }
+    }
+
+    pub(super) const fn count_revalidation(&mut self) {
+        self.syncs.revalidations += 1;
+    }
+
+    /// The report of a member that has no leader. A leader or learner adds its own figures.
+    pub(super) const fn report(&self, standing: Standing, voters: u64, digest_mismatches: u64) -> EnsembleReport {
+        EnsembleReport {
+            standing,
+            voters,
+            leader: None,
+            epoch: self.epoch,
+            election_ms: self.election_ms,
+            elections: self.elections,
+            outstanding_proposals: 0,
+            commits: self.commits,
+            learners: Vec::new(),
+            pending_syncs: 0,
+            digest_mismatches,
+            syncs: self.syncs,
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! A member that joins again: with a mark that its history is in doubt, or without a name for it.
+
+use super::*;
+use crate::replica::member::disk::Disk;
+
+/// These lose their leader, server 3, which is gone from then on if `up` does not name it.
+fn lose_leader(world: &mut World, learners: &[i64], up: &[i64]) {
+    for id in learners {
+        let dial = world.links.remove(id).unwrap().0;
+        world.events.push_back((*id, Event::LeaderLost(dial)));
+    }
+    world.up = up.iter().copied().collect();
+    world.run(12_000);
+}
+
+fn epochs(world: &World, id: i64) -> Epochs {
+    member(&world.servers[&id]).disk().epochs()
+}
+
+/// Changes what server 1 believes to have saved.
+fn change_epochs(world: &mut World, change: impl FnOnce(Epochs) -> Epochs) {
+    let (_, cx) = split(world.servers.get_mut(&1).unwrap());
+    *cx.disk = Disk::new(change(cx.disk.epochs()));
+}
+
+#[test]
+fn a_marked_member_waits_for_all_and_says_so_unless_the_operator_calls_it_new() {
+    for is_new in [false, true] {
+        let mut world = World::new();
+        world.run(2_000);
+        change_epochs(&mut world, |epochs| Epochs { in_doubt: true, ..epochs });
+        world.servers.get_mut(&1).unwrap().member_mut().unwrap().0.options_mut().is_new = is_new;
+        lose_leader(&mut world, &[1, 2], &[1, 2]);
+        assert_eq!(world.standings()[1] == Standing::Leading, is_new, "{:?}", world.standings());
+        let role = member(&world.servers[&1]).role();
+        let has_logged_wait = matches!(role, Role::Looking(looking) if looking.has_logged_wait());
+        assert_eq!((has_logged_wait, epochs(&world, 1).in_doubt), (!is_new, !is_new));
+    }
+}
+
+/// After an upgrade from a release without names it joins within an epoch.
+#[test]
+fn a_member_takes_over_the_name_of_the_history_within_an_epoch() {
+    let mut world = World::new();
+    world.run(2_000);
+    let name = epochs(&world, 3).history;
+    assert_ne!(name, HistoryId::UNKNOWN);
+    change_epochs(&mut world, |epochs| Epochs { history: HistoryId::UNKNOWN, ..epochs });
+    lose_leader(&mut world, &[1], &[1, 2, 3]);
+    let epochs = epochs(&world, 1);
+    assert_eq!((epochs.current, epochs.history), (Epoch(1), name));
+}

@@ -1,0 +1,116 @@
+//! Ends of sessions that take several transactions: 1 and 2 follow, 3 leads.
+
+use super::*;
+
+const OTHER: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
+
+impl World {
+    /// Two ephemerals are deleted at once here, and an epoch has so many transactions.
+    fn with_steps(epoch_txns_max: u32) -> Self {
+        Self::with("participant", pipeline::Options { ending_step: 2, epoch_txns_max, ..pipeline::Options::default() })
+    }
+
+    /// A client's session on this server, with seven ephemerals.
+    fn open_with_ephemerals(&mut self, id: i64) -> SessionId {
+        let session = self.open_session_for(id, 4_000);
+        for xid in 1..=7 {
+            let (mut body, item) = creation(session, xid, &format!("/{xid}"), b"");
+            // Its flags.
+            *body.last_mut().unwrap() = 1;
+            self.ask(id, item, body);
+        }
+        assert_eq!(self.servers[&id].published_version().ephemeral_count(), 7);
+        session
+    }
+
+    fn check_all_is_gone(&self) {
+        for (id, replica) in &self.servers {
+            assert_eq!(replica.published_version().ephemeral_count(), 0, "server {id}");
+            assert!(
+                replica.core().pipeline().sessions().iter().all(|(_, timeout_ms)| timeout_ms > 4_000),
+                "server {id}"
+            );
+            assert_eq!(replica.published_version().digest(), self.servers[&3].published_version().digest());
+        }
+    }
+}
+
+/// Apache's servers would let a session live on whose end has begun.
+#[test]
+fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_them() {
+    for are_apaches in [false, true] {
+        let mut world = World::with_steps(u32::MAX);
+        world.has_apache_learners = are_apaches;
+        world.run(2_000);
+        assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+        let mut open = |id| match &world.ask(id, ShardItem::Connect(Connect::anew(OTHER, 30_000)), Vec::new())[..] {
+            [(ReplyKind::Opened { session, .. }, _)] => (id, *session),
+            other => panic!("no session on server {id}: {other:?}"),
+        };
+        let others = [open(1), open(2), open(3)];
+        for id in 1..=3 {
+            let session = world.open_with_ephemerals(id);
+            let before = world.servers[&3].published_version().zxid();
+            let close = ShardItem::Write(Write::alone(CONNECTION, session, 8, OpCode::CLOSE_SESSION, &[]));
+            world.events.push_back((id, Event::Shard(ShardBatch { bodies: Vec::new(), items: vec![close] })));
+            for (other, session) in &others {
+                let (bodies, item) = creation(*session, id as i32, &format!("/by-{other}-beside-{id}"), b"");
+                let ShardItem::Write(write) = item else { unreachable!("a creation is a write") };
+                let items = vec![ShardItem::Write(Write { connection: OTHER, ..write })];
+                world.events.push_back((*other, Event::Shard(ShardBatch { bodies, items })));
+            }
+            world.told.clear();
+            world.run(200);
+            world.check_all_is_gone();
+            let tree = world.servers[&3].published_version();
+            // The others' three, and one or five for the end.
+            assert_eq!(tree.zxid().0 - before.0, if are_apaches { 4 } else { 8 });
+            for (other, _) in &others {
+                let made = tree.znode(&format!("/by-{other}-beside-{id}")).expect("others are served").stat().czxid;
+                assert!(are_apaches || made < tree.zxid(), "{other} has waited for {id}");
+            }
+            let kinds: Vec<_> = world.answers(id).into_iter().map(|(kind, _)| kind).collect();
+            assert_eq!(kinds.iter().filter(|kind| matches!(kind, ReplyKind::Last(_))).count(), 1, "{kinds:?}");
+            assert!(!kinds.iter().any(|kind| matches!(kind, ReplyKind::Close)), "{kinds:?}");
+        }
+    }
+}
+
+#[test]
+fn a_session_that_expires_loses_its_connection_when_its_end_begins() {
+    for id in 1..=3 {
+        let mut world = World::with_steps(u32::MAX);
+        world.run(2_000);
+        world.open_with_ephemerals(id);
+        world.told.clear();
+        world.run(10_000);
+        world.check_all_is_gone();
+        let published = world.told[&id].iter().filter_map(|message| match message {
+            ToShard::Published(published) => Some(published),
+            _ => None,
+        });
+        let mut segments = published.flat_map(|published| &published.segments);
+        let closing = segments.find(|segment| !segment.replies[0].is_empty()).expect("it is closed");
+        assert!(matches!(closing.replies[0][0].kind, ReplyKind::Close));
+        assert_eq!(closing.version.ephemeral_count(), 7, "server {id}");
+    }
+}
+
+/// The epoch ends in the middle, and with it the office of the leader.
+#[test]
+fn the_next_leader_completes_a_long_end() {
+    // The session and its ephemerals are eight transactions, its end five.
+    for epoch_txns_max in 8..=13 {
+        for asks in [false, true] {
+            let mut world = World::with_steps(epoch_txns_max);
+            world.run(2_000);
+            let session = world.open_with_ephemerals(2);
+            if asks {
+                let close = Write::alone(CONNECTION, session, 8, OpCode::CLOSE_SESSION, &[]);
+                world.ask(2, ShardItem::Write(close), Vec::new());
+            }
+            world.run(40_000);
+            world.check_all_is_gone();
+        }
+    }
+}

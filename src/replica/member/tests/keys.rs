@@ -1,0 +1,139 @@
+//! Passwords that follow from a key, in an ensemble whose members can all use one, or not. Server 3 leads.
+
+use super::*;
+use crate::session::password as apaches;
+use crate::wire::connect::Password;
+
+const SECOND: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
+
+impl World {
+    /// Three servers, of which these can use keys.
+    fn with_keys(ids: &[i64]) -> Self {
+        let mut world = Self::with("participant", pipeline::Options::default());
+        for id in ids {
+            world.servers.get_mut(id).unwrap().core_mut().pipeline_mut().use_session_keys([*id as u8; 16]);
+        }
+        world.run(5_000);
+        assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+        world
+    }
+
+    /// A server ends, and another begins in its place with an empty disk.
+    pub(super) fn replace(&mut self, id: i64, uses_keys: bool) {
+        if let Some((_, leader, link)) = self.links.remove(&id) {
+            self.events.push_back((leader, Event::LinkClosed(link)));
+        }
+        self.dialling.remove(&id);
+        let membership = member(&self.servers[&id]).configurations().active().clone();
+        let mut replica = replica(id, &membership, pipeline::Options::default(), self.now());
+        if uses_keys {
+            replica.core_mut().pipeline_mut().use_session_keys([id as u8; 16]);
+        }
+        replica.handle(self.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+        self.servers.insert(id, replica);
+    }
+
+    fn connects(&mut self, id: i64, connect: Connect) -> Option<(SessionId, Password)> {
+        let replies = self.ask(id, ShardItem::Connect(connect), Vec::new());
+        // Others close connections that the session has left.
+        let answer = replies.iter().find_map(|(kind, _)| match kind {
+            ReplyKind::Opened { session, password, .. } => Some(Some((*session, *password))),
+            ReplyKind::Refused => Some(None),
+            _ => None,
+        });
+        answer.unwrap_or_else(|| panic!("server {id} answers {replies:?}"))
+    }
+
+    fn open(&mut self, id: i64) -> (SessionId, Password) {
+        self.connects(id, Connect::anew(CONNECTION, 60_000)).expect("a session")
+    }
+
+    /// What a client is told that comes to this server with a password; nothing if it is wrong.
+    fn comes(&mut self, id: i64, session: SessionId, password: Password) -> Option<Password> {
+        let connect = Connect { session, password: Some(password), ..Connect::anew(SECOND, 60_000) };
+        self.connects(id, connect).map(|(_, password)| password)
+    }
+
+    /// Whether this server has closed the connection of its first client since it was last asked something.
+    fn has_closed(&self, id: i64) -> bool {
+        let published = self.told.get(&id).into_iter().flatten().filter_map(|message| match message {
+            ToShard::Published(published) => Some(published),
+            _ => None,
+        });
+        let mut replies = published.flat_map(|published| &published.segments).flat_map(|segment| &segment.replies[0]);
+        replies.any(|reply| reply.connection == CONNECTION && matches!(reply.kind, ReplyKind::Close))
+    }
+}
+
+#[test]
+fn no_client_can_derive_a_password_while_all_members_use_the_key() {
+    let mut world = World::with_keys(&[1, 2, 3]);
+    for (first, second) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+        let (session, told) = world.open(first);
+        for id in [first, second] {
+            assert_eq!(world.comes(id, session, apaches(session)), None, "session of {first}, stranger at {id}");
+            assert!(!world.has_closed(first), "the attempt at {id} does not disturb the owner at {first}");
+        }
+        world.create(first, session, 1, &format!("/owned-{first}-{second}"));
+        assert_eq!(world.comes(second, session, told), Some(told));
+    }
+}
+
+#[test]
+fn one_member_that_uses_no_key_is_enough_for_apaches_passwords() {
+    for without in 1..=3 {
+        let keyed: Vec<i64> = (1..=3).filter(|id| *id != without).collect();
+        let mut world = World::with_keys(&keyed);
+        for id in 1..=3 {
+            let (session, told) = world.open(id);
+            assert_eq!(told, apaches(session), "{without} uses none, the client is at {id}");
+        }
+    }
+}
+
+#[test]
+fn sessions_survive_the_way_to_apache_and_back() {
+    let mut world = World::with_keys(&[1, 2, 3]);
+    let sessions = [2, 3].map(|id| (id, world.open(id)));
+    world.replace(1, false);
+    world.told.clear();
+    world.run(1_500);
+    assert_eq!(world.standings()[0], Standing::Looking, "it waits for the clients");
+    assert!(world.has_closed(2) && world.has_closed(3));
+    for (id, (session, told)) in sessions {
+        assert_eq!(world.comes(id, session, told), Some(apaches(session)));
+    }
+    world.run(5_000);
+    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    for (id, (session, told)) in sessions {
+        assert!(world.comes(1, session, apaches(session)).is_some(), "through the server that uses no key");
+        assert!(world.comes(id, session, told).is_some(), "with the password of before");
+    }
+
+    world.replace(1, true);
+    world.run(30_000);
+    for (id, (session, _)) in sessions {
+        assert!(world.comes(id, session, apaches(session)).is_some(), "sessions keep their passwords");
+    }
+    for id in 1..=3 {
+        let (session, told) = world.open(id);
+        assert_ne!(told, apaches(session), "new sessions are protected again");
+        assert_eq!(world.comes(5 - id.max(2), session, told), Some(told));
+    }
+}
+
+#[test]
+fn a_new_leader_withdraws_the_key_for_a_server_that_it_needs() {
+    let mut world = World::with_keys(&[1, 2, 3]);
+    let (session, told) = world.open(2);
+    world.without_keys.insert(1);
+    world.up = BTreeSet::from([1, 2]);
+    for id in [1, 2] {
+        let dial = world.links.remove(&id).unwrap().0;
+        world.events.push_back((id, Event::LeaderLost(dial)));
+    }
+    world.run(15_000);
+    assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
+    assert_eq!(world.comes(2, session, told), Some(apaches(session)));
+    assert!(world.comes(1, session, apaches(session)).is_some());
+}

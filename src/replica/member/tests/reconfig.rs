@@ -1,0 +1,253 @@
+//! Reconfigurations of three whole servers.
+
+use super::*;
+use crate::replica::event::Reloaded;
+use crate::replica::member::replacing::install_snapshot;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::request::ReconfigRequest;
+use crate::wire::txn::{Txn, TxnHeader};
+
+impl World {
+    /// Asks a server for a reconfiguration; the error, and the configuration that is the answer.
+    pub(super) fn reconfig(
+        &mut self,
+        id: i64,
+        xid: i32,
+        joining: Option<&str>,
+        leaving: Option<&str>,
+    ) -> (i32, String) {
+        let session = self.open_session(id);
+        let mut body = Vec::new();
+        let request = ReconfigRequest {
+            joining: joining.map(Into::into),
+            leaving: leaving.map(Into::into),
+            members: None,
+            from_version: -1,
+        };
+        request.encode(&mut body);
+        let write = Write {
+            identities: vec![crate::wire::acl::Id::new("super", "")].into(),
+            ..Write::alone(CONNECTION, session, xid, OpCode::RECONFIG, &body)
+        };
+        let replies = self.ask(id, ShardItem::Write(write), body);
+        let [(ReplyKind::Answer(frame), frames)] = replies.as_slice() else { panic!("no answer: {replies:?}") };
+        let mut reader = crate::wire::jute::Reader::new(&frames[frame.clone()][16..]);
+        let err = reader.i32().unwrap();
+        let text = if err == 0 { reader.buffer().unwrap().unwrap_or_default().to_vec() } else { Vec::new() };
+        (err, String::from_utf8(text).unwrap())
+    }
+
+    fn membership(&self, id: i64) -> Arc<Membership> {
+        member(&self.servers[&id]).configurations().active().clone()
+    }
+
+    fn last_seen(&self, id: i64) -> Option<i64> {
+        Some(member(&self.servers[&id]).configurations().last_seen()?.version)
+    }
+
+    fn shown(&self, id: i64) -> String {
+        let version = self.servers[&id].published_version();
+        String::from_utf8(version.znode("/zookeeper/config").unwrap().data().unwrap().to_vec()).unwrap()
+    }
+
+    fn leader(&self) -> i64 {
+        let leading = self.servers.iter().filter(|(_, replica)| replica.standing() == Standing::Leading);
+        let leading: Vec<_> = leading.map(|(id, _)| *id).collect();
+        assert_eq!(leading.len(), 1, "{:?}", self.standings());
+        leading[0]
+    }
+}
+
+fn led() -> World {
+    let mut world = World::new();
+    world.run(2_000);
+    assert_eq!(world.leader(), 3);
+    world
+}
+
+#[test]
+fn zk1783_the_first_leader_gives_the_configuration_its_version() {
+    let world = led();
+    for id in 1..=3 {
+        assert_eq!(world.membership(id).version, 0x1_0000_0000);
+        assert_eq!(world.last_seen(id), None);
+        assert!(world.shown(id).ends_with("version=100000000"), "{}", world.shown(id));
+    }
+}
+
+#[test]
+fn whoever_is_asked_all_take_it_over_and_the_answer_is_the_configuration() {
+    let mut world = led();
+    for (through, xid) in [(3, 1), (1, 2)] {
+        let joining = format!("server.9=h{xid}:1:2:observer;3");
+        let (err, text) = world.reconfig(through, xid, Some(&joining), None);
+        assert_eq!(err, 0);
+        assert!(text.contains(&format!("server.9=h{xid}:1:2:observer;0.0.0.0:3\n")), "{text}");
+        world.run(500);
+        for id in 1..=3 {
+            assert_eq!(world.membership(id).to_text(), text, "server {id}");
+            assert_eq!((world.shown(id), world.last_seen(id)), (text.clone(), None), "server {id}");
+        }
+        assert_eq!(world.leader(), 3, "nobody changes place for that");
+    }
+}
+
+#[test]
+fn a_leader_that_is_removed_is_followed_by_the_one_that_it_names_and_follows_it() {
+    let mut world = led();
+    let elections = |world: &World| world.servers[&1].report(Question::Stats).ensemble.unwrap().elections;
+    let before = elections(&world);
+    let (err, text) = world.reconfig(3, 1, None, Some("3"));
+    assert_eq!(err, 0);
+    world.run(1_500);
+    assert_eq!(world.leader(), 1, "of two that have the same the first");
+    assert_eq!(world.standings(), [Standing::Leading, Standing::Following, Standing::Following]);
+    assert_eq!(elections(&world), before + 1);
+    for id in 1..=3 {
+        assert_eq!(world.membership(id).to_text(), text, "server {id}");
+    }
+    // Two decide, without the third.
+    world.up.remove(&3);
+    world.run(500);
+    let session = world.open_session(2);
+    world.create(2, session, 1, "/a");
+}
+
+/// Its clients have to hear of it: the others will end their sessions, and give what they held to others.
+#[test]
+fn a_leader_that_is_removed_and_alone_serves_nobody() {
+    let mut world = led();
+    // Whom it turns to hangs up on it.
+    world.refused.insert(3, 0);
+    let (err, _) = world.reconfig(3, 1, None, Some("3"));
+    assert_eq!(err, 0);
+    world.up = BTreeSet::from([3]);
+    world.run(500);
+    assert_eq!((world.servers[&3].standing(), world.stood[&3]), (Standing::Looking, Standing::Looking));
+}
+
+/// Its acknowledgement would count as that of a server that goes by the new configuration after a restart.
+#[test]
+fn a_member_that_cannot_save_a_configuration_leaves_until_it_can() {
+    let mut world = led();
+    world.unsavable.insert(1);
+    let (err, text) = world.reconfig(3, 1, Some("server.9=h:1:2:observer;3"), None);
+    assert_eq!(err, 0, "the others go on");
+    world.run(1_000);
+    assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
+    world.run(10_000);
+    assert_eq!(world.standings()[0], Standing::Looking, "it still cannot");
+    world.unsavable.clear();
+    world.run(30_000);
+    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    assert!((1..=3).all(|id| world.membership(id).to_text() == text));
+}
+
+#[test]
+fn a_leader_that_cannot_save_what_it_proposes_gives_way_to_one_that_can() {
+    let mut world = led();
+    world.unsavable.insert(3);
+    let session = world.open_session(1);
+    world.create(1, session, 1, "/a");
+    let mut body = Vec::new();
+    let joining = Some("server.9=h:1:2:observer;3".into());
+    ReconfigRequest { joining, leaving: None, members: None, from_version: -1 }.encode(&mut body);
+    let write = Write {
+        identities: vec![crate::wire::acl::Id::new("super", "")].into(),
+        ..Write::alone(CONNECTION, session, 2, OpCode::RECONFIG, &body)
+    };
+    let batch = ShardBatch { bodies: body, items: vec![ShardItem::Write(write)] };
+    world.events.push_back((1, Event::Shard(batch)));
+    world.run(3_000);
+    assert_eq!(world.standings(), [Standing::Following, Standing::Leading, Standing::Looking]);
+}
+
+#[test]
+fn a_member_without_reconfig_enabled_acknowledges_no_reconfiguration() {
+    let mut world = led();
+    let first = world.membership(1);
+    // The new server 1 has the default options, without `reconfigEnabled`.
+    world.replace(1, false);
+    world.run(3_000);
+    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    let (err, _) = world.reconfig(3, 1, Some("server.9=h:1:2:observer;3"), None);
+    assert_eq!(err, 0);
+    for _ in 0..10 {
+        world.run(3_000);
+        assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
+        assert_eq!(world.membership(1), first);
+    }
+}
+
+#[test]
+fn a_follower_observes_and_votes_again() {
+    let mut world = led();
+    let (err, _) = world.reconfig(2, 1, Some("server.1=a:1:2:observer;3"), None);
+    assert_eq!(err, 0);
+    world.run(1_500);
+    assert_eq!(world.standings(), [Standing::Observing, Standing::Following, Standing::Leading]);
+    let (err, _) = world.reconfig(1, 2, Some("server.1=a:1:2:participant;3"), None);
+    assert_eq!(err, 0);
+    world.run(1_500);
+    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    // It counts: the leader and it are a quorum of three.
+    world.up.remove(&2);
+    world.run(500);
+    let session = world.open_session(1);
+    world.create(1, session, 1, "/a");
+}
+
+#[test]
+fn without_reconfig_enabled_everybody_keeps_his_own() {
+    let mut world = World::with("participant", pipeline::Options::default());
+    world.run(2_000);
+    assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
+}
+
+/// Apache's leaders before ZOOKEEPER-3829 give it to what their files say, whatever `reconfigEnabled` is.
+#[test]
+fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_the_first_version_of_its_epoch() {
+    let mut world = World::new();
+    let own = Membership::parse_text("server.1=0.0.0.0:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap();
+    let mut replica = replica(1, &Arc::new(own), pipeline::Options::default(), world.now());
+    replica.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+    world.servers.insert(1, replica);
+    world.run(4_000);
+    assert_eq!(world.membership(3).version, 0x1_0000_0000);
+    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+}
+
+/// Seed 32808: a member that had a state with a reconfiguration led by an older one, because its leader went before it had said more.
+#[test]
+fn a_state_brings_the_reconfiguration_that_is_part_of_it() {
+    let mut world = led();
+    let zxid = Zxid(0x1_0000_0005);
+    let text = world.shown(1).replace("version=100000000", "version=100000005");
+    let mut tree = Tree::new(tree::Options::default());
+    let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::ERROR };
+    tree.apply(&header, &Txn::Error { err: ErrorCode::NO_NODE }, &mut Vec::new());
+    tree.set_config(text.as_bytes(), zxid, WallTime(0), &mut Vec::new());
+    let state = Reloaded { tree, sessions: BTreeMap::new() };
+    install_snapshot(&mut split(world.servers.get_mut(&1).unwrap()).1, zxid, state, false);
+    assert_eq!(world.last_seen(1), Some(zxid.0));
+    assert!(world.shown(1).ends_with("version=100000000"), "clients are shown what holds");
+}
+
+#[test]
+fn data_from_other_machines_does_not_lead_back_to_them() {
+    let last_seen = |own: &str, in_data: &str| {
+        let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+        let now = World::new().now();
+        let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
+        tree.set_config(in_data.as_bytes(), Zxid(1), now.wall, &mut Vec::new());
+        let replica = replica_with(1, &Arc::new(Membership::parse_text(own).unwrap()), options, now, tree);
+        member(&replica).configurations().last_seen().map(|newer| newer.version)
+    };
+    let own = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
+    assert_eq!(last_seen(own, "server.1=a:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));
+    assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=y:1:2\nversion=500000001"), None);
+    assert_eq!(last_seen(own, "server.1=a:1:2\nserver.2=y:1:2\nversion=500000000"), None, "no reconfiguration made it");
+    let own = "server.1=0.0.0.0:1:2\nserver.2=b:1:2";
+    assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=y:1:2\nversion=500000001"), None);
+    assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));
+}

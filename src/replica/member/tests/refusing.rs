@@ -1,0 +1,127 @@
+//! A server that stood alone becomes one of three.
+
+use super::*;
+use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
+
+/// What a server wrote while it stood alone.
+fn old_tree(options: &pipeline::Options) -> Tree {
+    let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
+    for counter in 1..=3 {
+        let zxid = Zxid::new(Epoch(0), counter);
+        let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(7), op: OpCode::CREATE };
+        let create = CreateTxn {
+            path: format!("/old{counter}").into(),
+            data: Some(b"precious"),
+            acl: AclList::OPEN,
+            kind: CreateKind::Persistent,
+            parent_cversion: -1,
+        };
+        tree.apply(&header, &Txn::Create(create), &mut Vec::new());
+    }
+    tree
+}
+
+/// Three servers, of which the first has data, and these are up.
+fn grown(up: &[i64]) -> World {
+    let mut world = World::new();
+    let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+    let membership = member(&world.servers[&1]).configurations().active().clone();
+    let mut first = replica_with(1, &membership, options.clone(), world.now(), old_tree(&options));
+    first.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+    world.servers.insert(1, first);
+    world.up = up.iter().copied().collect();
+    world.run(5_000);
+    world
+}
+
+fn has_old_data(world: &World, id: i64) -> bool {
+    world.servers[&id].core().pipeline().view().znode("/old3").is_some()
+}
+
+#[test]
+fn data_of_a_server_that_stood_alone_is_not_replaced_by_a_history_without_it() {
+    for writes in [0, 5] {
+        let mut world = grown(&[2, 3]);
+        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
+        if writes > 0 {
+            let session = world.open_session(2);
+            (1..=writes).for_each(|xid| world.create(2, session, xid, &format!("/new{xid}")));
+        }
+        world.up.insert(1);
+        let waits = [Standing::Looking, Standing::Following, Standing::Leading];
+        // Also after it has tried again, several times.
+        for _ in 0..3 {
+            world.run(100_000);
+            assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "after {writes} writes");
+            assert_eq!(world.standings(), waits);
+        }
+        let epoch = |world: &World, id: i64| member(&world.servers[&id]).disk().epochs().current;
+        assert_eq!((epoch(&world, 1), epoch(&world, 3)), (Epoch(0), Epoch(1)), "the leader was left alone");
+        assert!(!has_old_data(&world, 3));
+    }
+}
+
+#[test]
+fn a_member_that_has_refused_elects_nobody() {
+    let mut world = grown(&[2, 3]);
+    world.up.insert(1);
+    world.run(2_000);
+    assert!(world.servers[&1].has_refused());
+    world.up = BTreeSet::from([1, 2]);
+    let dial = world.links.remove(&2).unwrap().0;
+    world.events.push_back((2, Event::LeaderLost(dial)));
+    world.run(100_000);
+    assert!(matches!(world.standings()[1], Standing::Looking | Standing::ReadOnly));
+    assert!(has_old_data(&world, 1) && !has_old_data(&world, 2));
+}
+
+#[test]
+fn its_data_is_everybodys_if_it_is_up_in_time() {
+    for up in [&[1, 2, 3][..], &[1, 2]] {
+        let mut world = grown(up);
+        world.up = (1..=3).collect();
+        world.run(5_000);
+        assert_eq!(world.standings()[0], Standing::Leading);
+        assert!((1..=3).all(|id| has_old_data(&world, id)), "{up:?}");
+        assert!(!world.servers[&1].has_refused());
+    }
+}
+
+/// Server 1 was away while the two others lost their disks. `terms`: how many leaders there were before.
+#[test]
+fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
+    for terms in [1, 2] {
+        let mut world = World::new();
+        world.run(2_000);
+        if terms == 2 {
+            world.up = BTreeSet::from([1, 2]);
+            let lost = [1, 2].map(|id| (id, Event::LeaderLost(world.links.remove(&id).unwrap().0)));
+            world.events.extend(lost);
+            world.run(5_000);
+        }
+        let session = world.open_session(1);
+        (1..=5).for_each(|xid| world.create(1, session, xid, &format!("/old{xid}")));
+        world.up = BTreeSet::from([2, 3]);
+        world.links.clear();
+        world.listening.clear();
+        world.dialling.clear();
+        world.events.clear();
+        let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+        let membership = member(&world.servers[&1]).configurations().active().clone();
+        for id in [2, 3] {
+            let mut empty = replica(id, &membership, options.clone(), world.now());
+            empty.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+            world.servers.insert(id, empty);
+        }
+        world.run(5_000);
+        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
+        let session = world.open_session(2);
+        (1..=2).for_each(|xid| world.create(2, session, xid, &format!("/new{xid}")));
+        // Server 1 is a follower or leader of nobody, and finds that out.
+        world.up.insert(1);
+        world.run(100_000);
+        assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "{terms} terms: {:?}", world.standings());
+        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading], "they were left alone");
+        assert!(world.servers[&2].core().pipeline().view().znode("/new2").is_some());
+    }
+}

@@ -1,0 +1,160 @@
+//! Sessions with several connections, on every pair of members: 1 may be an observer, 2 follows, 3 leads.
+
+use super::*;
+use crate::session::password;
+
+const SECOND: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
+
+const PAIRS: [(i64, i64); 6] = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
+
+impl World {
+    fn of_three(role: &str) -> Self {
+        let mut world = Self::with(role, pipeline::Options::default());
+        world.run(5_000);
+        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
+        world
+    }
+
+    /// The client of a session comes to this server, over [`SECOND`].
+    fn come(&mut self, id: i64, session: SessionId) {
+        let connect = Connect { session, password: Some(password(session)), ..Connect::anew(SECOND, 30_000) };
+        self.told.clear();
+        let items = vec![ShardItem::Connect(connect)];
+        self.events.push_back((id, Event::Shard(ShardBatch { bodies: Vec::new(), items })));
+        self.run(200);
+        let replies: Vec<_> = self.replies_to(id, SECOND).collect();
+        assert!(matches!(replies.as_slice(), [ReplyKind::Opened { .. }]), "{replies:?}");
+    }
+
+    /// What the shard of a server has been told to answer to this connection.
+    fn replies_to(&self, id: i64, connection: ConnectionId) -> impl Iterator<Item = &ReplyKind> {
+        let published = self.told.get(&id).into_iter().flatten().filter_map(|message| match message {
+            ToShard::Published(published) => Some(published),
+            _ => None,
+        });
+        let replies = published.flat_map(|published| &published.segments).flat_map(|segment| &segment.replies[0]);
+        replies.filter(move |reply| reply.connection == connection).map(|reply| &reply.kind)
+    }
+
+    fn hear(&mut self, id: i64, connection: ConnectionId, session: SessionId) {
+        let items = vec![ShardItem::Heard { connection, session, at: self.now().instant }];
+        self.events.push_back((id, Event::Shard(ShardBatch { bodies: Vec::new(), items })));
+        self.run(500);
+    }
+
+    /// Whether the shard of a server has been told to close this connection.
+    fn is_closed(&self, id: i64, connection: ConnectionId) -> bool {
+        let is_left = |message: &ToShard| matches!(message, ToShard::Left(told) if *told == connection);
+        self.is_closed_at_once(id, connection) || self.told.get(&id).into_iter().flatten().any(is_left)
+    }
+
+    /// The same, without waiting for its client or for a tick.
+    fn is_closed_at_once(&self, id: i64, connection: ConnectionId) -> bool {
+        let is_displaced = |message: &ToShard| matches!(message, ToShard::Displaced(told) if *told == connection);
+        self.told.get(&id).into_iter().flatten().any(is_displaced)
+            || self.replies_to(id, connection).any(|kind| matches!(kind, ReplyKind::Close | ReplyKind::Last(_)))
+    }
+}
+
+#[test]
+fn a_session_that_goes_on_at_another_member_leaves_its_connection_at_once() {
+    for role in ["participant", "observer"] {
+        let mut world = World::of_three(role);
+        for (first, second) in PAIRS {
+            let session = world.open_session(first);
+            world.come(second, session);
+            assert!(world.is_closed(first, CONNECTION), "{role}: from {first} to {second}");
+            assert!(!world.is_closed(second, SECOND), "{role}: from {first} to {second}");
+            // And back again, before the first server has heard anything else.
+            world.come(first, session);
+            assert!(world.is_closed(second, SECOND), "{role}: from {second} back to {first}");
+            world.run(1_500);
+            assert!(!world.is_closed(first, SECOND), "{role}: from {second} back to {first}");
+        }
+    }
+}
+
+#[test]
+fn the_end_of_a_session_reaches_its_connection_whoever_asks_for_it() {
+    for role in ["participant", "observer"] {
+        let mut world = World::of_three(role);
+        for (first, second) in PAIRS {
+            let session = world.open_session(first);
+            world.come(second, session);
+            // Apache lets a connection that the session has left end it.
+            let close = Write::alone(CONNECTION, session, 1, OpCode::CLOSE_SESSION, &[]);
+            world.ask(first, ShardItem::Write(close), Vec::new());
+            assert!(world.is_closed(second, SECOND), "{role}: closed by {first}, alive on {second}");
+            assert!(world.servers.values().all(|replica| replica.core().pipeline().sessions().is_empty()));
+        }
+    }
+}
+
+/// The client on the connection that the session has left may believe that it holds its locks, and need not say anything for long.
+#[test]
+fn the_end_and_the_return_of_a_session_close_the_connection_that_it_has_left() {
+    for role in ["participant", "observer"] {
+        let mut world = World::of_three(role);
+        for (first, second) in PAIRS {
+            let session = world.open_session(first);
+            world.come(second, session);
+            assert!(!world.is_closed_at_once(first, CONNECTION), "{role}: from {first} to {second}");
+            let close = Write::alone(SECOND, session, 1, OpCode::CLOSE_SESSION, &[]);
+            world.ask(second, ShardItem::Write(close), Vec::new());
+            assert!(world.is_closed_at_once(first, CONNECTION), "{role}: closed by {second}, alive on {first}");
+
+            let session = world.open_session(first);
+            world.come(second, session);
+            world.come(first, session);
+            assert!(world.is_closed_at_once(first, CONNECTION), "{role}: back on {first}, over another connection");
+            assert!(!world.is_closed(first, SECOND), "{role}: back on {first}");
+        }
+    }
+}
+
+#[test]
+fn a_connection_that_the_session_has_left_does_not_keep_it_alive() {
+    for role in ["participant", "observer"] {
+        for (first, second) in PAIRS {
+            let mut world = World::of_three(role);
+            let session = world.open_session_for(first, 4_000);
+            let connect = Connect { session, password: Some(password(session)), ..Connect::anew(SECOND, 4_000) };
+            world.ask(second, ShardItem::Connect(connect), Vec::new());
+            world.told.clear();
+            for _ in 0..24 {
+                world.hear(first, CONNECTION, session);
+            }
+            assert!(
+                !world.servers[&3].core().pipeline().sessions().is_live(session),
+                "{role}: from {first} to {second}"
+            );
+            assert!(world.is_closed(first, CONNECTION), "{role}: heard on {first}, which it had left for {second}");
+            assert!(world.is_closed(second, SECOND), "{role}: expired, and alive on {second}");
+        }
+    }
+}
+
+/// A learner ends a session of its own at once, and still owes it the leader's answers.
+#[test]
+fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
+    let mut world = World::with("participant", pipeline::Options::default());
+    for (id, replica) in &mut world.servers {
+        let server_id = ServerId(*id);
+        replica.core_mut().pipeline_mut().join(pipeline::Ensemble {
+            server_id,
+            local_sessions: true,
+            local_sessions_upgrading: false,
+        });
+    }
+    world.run(5_000);
+    let session = world.open_session(2);
+    assert!(world.servers[&3].core().pipeline().sessions().is_empty(), "it is a local one");
+    let (bodies, create) = creation(session, 1, "/a", b"data");
+    let close = ShardItem::Write(Write::alone(CONNECTION, session, 2, OpCode::CLOSE_SESSION, &[]));
+    let heard = ShardItem::Heard { connection: CONNECTION, session, at: world.now().instant };
+    world.told.clear();
+    world.events.push_back((2, Event::Shard(ShardBatch { bodies, items: vec![create, close, heard] })));
+    world.run(200);
+    let kinds: Vec<_> = world.answers(2).into_iter().map(|(kind, _)| kind).collect();
+    assert!(matches!(kinds[..], [ReplyKind::Answer(_), ReplyKind::Last(_)]), "{kinds:?}");
+}

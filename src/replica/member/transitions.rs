@@ -1,0 +1,102 @@
+//! The changes of role: starting an election, taking a role after it, and stepping down.
+
+use super::context::{Context, StepDown};
+use super::doubt;
+use super::following::Following;
+use super::leading::Leading;
+use super::looking::Looking;
+use super::role::Role;
+use crate::election::Outcome;
+use crate::replica::message::Standing;
+use crate::wire::election::ServerState;
+use crate::zab;
+
+/// Starts an election once all storage writes are durable, because a vote promises that the log has its zxid. Returns
+/// whether it started one.
+pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -> bool {
+    if !matches!(role, Role::Settling) {
+        return false;
+    }
+    let is_settled = cx.disk.is_idle() && cx.core.log_durable() >= cx.core.log_end();
+    if !is_settled || cx.full_disk.abstains_until().is_some() || cx.refusal.waits_until().is_some() {
+        return false;
+    }
+    // The configurations must be durable too.
+    cx.configurations.retry_failed_save(cx.core);
+    if cx.configurations.is_saving() {
+        return false;
+    }
+    role.enter(Role::Looking(Looking::start(cx)));
+    true
+}
+
+/// Starts leading or following after an election.
+pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome) {
+    let Role::Looking(looking) = role else { panic!("an election ended although this server was not looking") };
+    looking.end_read_only(cx.core);
+    let took_ms = u64::try_from(cx.now().since(looking.since()).as_millis()).unwrap_or(u64::MAX);
+    cx.stats.record_election_ms(took_ms);
+    cx.disk.begin_role();
+    doubt::update_mark_after_election(cx, outcome);
+    cx.handover.note_outcome(outcome, cx.options.my_id);
+    // A member without a vote must not help a leader to win its epoch either.
+    let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
+    let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
+    role.enter(if outcome.role == ServerState::Leading {
+        tracing::info!(target: "ensemble", took_ms, %zxid, "elected");
+        Role::Leading(Box::new(Leading::start(cx, options)))
+    } else {
+        tracing::info!(target: "ensemble", leader = outcome.leader.0, took_ms, %zxid, "leader elected");
+        let is_observer = outcome.role == ServerState::Observing;
+        Role::Following(Box::new(Following::start(cx, options, outcome.leader, is_observer)))
+    });
+}
+
+fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab::Options {
+    let mut options = zab::Options::new(cx.options.my_id, cx.configurations.active().clone());
+    options.last_seen = cx.configurations.last_seen().cloned();
+    options.tick_ms = u64::from(cx.options.tick_ms);
+    options.init_limit = cx.options.init_limit;
+    options.sync_limit = cx.options.sync_limit;
+    options.max_time_to_wait_for_epoch_ms = cx.options.epoch_wait_max_ms;
+    options.epoch_patience_ms = cx.backoff.epoch_patience_ms(cx.options);
+    options.reconfig_enabled = cx.is_reconfig_enabled();
+    options.strangers = cx.strangers();
+    options.force_snapshot_sync = cx.options.force_snapshot_sync;
+    options.history = cx.disk.epochs().history;
+    options.want_snapshot = want_snapshot;
+    options.key = cx.core.pipeline().key_use();
+    options.record_bytes_max = cx.core.pipeline().record_len_max();
+    options.reported_epoch = outcome.reported_epoch;
+    // Whether this member counts towards the quorum that establishes the leader's epoch.
+    options.is_counted = !doubt::is_in_doubt(cx) || outcome.supporters.contains(&cx.options.my_id);
+    options
+}
+
+/// Stops leading or following. Committed transactions stay. Uncommitted ones remain in the log, and the next leader may
+/// commit them.
+pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, StepDown { why, rejected }: StepDown) {
+    let had_clients = role.standing() != Standing::Looking;
+    let next = match cx.handover.designated() {
+        Some(leader) => format!("server {} is the leader without an election", leader.0),
+        None if cx.refusal.waits_until().is_some() => "waiting for the operator".to_owned(),
+        None => "starting election".to_owned(),
+    };
+    match role.enter(Role::Settling) {
+        Role::Leading(leading) => leading.stop(cx, &why, &next),
+        Role::Following(following) => following.stop(cx, &why, &next),
+        Role::Settling | Role::Looking(_) => panic!("cannot step down during an election"),
+    }
+    cx.core.end_role();
+    if had_clients {
+        cx.core.announce(Standing::Looking);
+    }
+    // With a full disk, a voter sits out the next election unless a leader is designated.
+    let would_vote = cx.configurations.active().is_participant(cx.options.my_id) && cx.handover.designated().is_none();
+    if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {
+        cx.election.abstain();
+    }
+    if let Some(connection) = rejected {
+        cx.core.turn_away(connection);
+    }
+}

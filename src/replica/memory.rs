@@ -1,0 +1,91 @@
+//! Refuses writes that add data while memory is low, as on a full disk. Otherwise an allocation would eventually fail,
+//! or the kernel would kill the process. Deletes, session closes and reads continue.
+//!
+//! The caller measures memory on each tick, and after every [`LOOK_AFTER_BYTES`] of log, because clients can write a
+//! lot between ticks.
+//!
+//! The tree reuses the memory of deleted znodes, so the process does not shrink. Data deleted since the peak therefore
+//! counts as free.
+//!
+//! A learner cannot reject committed writes. It leaves the ensemble for a while when the reserve is almost used up
+//! ([`LEAVE_PART`]). The others continue without it.
+
+use super::core::Core;
+
+/// 1/N of the memory is reserved for responses, batches and snapshots.
+const RESERVE_PART: u64 = 4;
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
+/// Writes resume when the reserve plus 1/N of it is free.
+const RESUME_PART: u64 = 4;
+/// A learner leaves when less than 1/N of the reserve is free.
+const LEAVE_PART: u64 = 8;
+/// Approximate memory per znode, excluding path and data.
+const ZNODE_BYTES: u64 = 160;
+/// Maximum bytes logged between two memory measurements.
+const LOOK_AFTER_BYTES: u64 = 16 << 20;
+
+/// Tracks the process's memory use.
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    is_short: bool,
+    /// Peak bytes used by the process and by the tree.
+    peak: (u64, u64),
+    /// The bytes given to the log until the last measurement.
+    log_given: u64,
+}
+
+impl Memory {
+    /// Bytes that are free for new data, if the tree holds `data` now.
+    fn free(&mut self, used: u64, most: u64, data: u64) -> u64 {
+        self.peak = (self.peak.0.max(used), self.peak.1.max(data));
+        let (peak_used, peak_data) = self.peak;
+        let kept = peak_data.saturating_sub(data).saturating_sub(peak_used - used);
+        most.saturating_sub(used) + kept
+    }
+
+    /// Whether enough was logged that memory should be measured before the next tick.
+    pub(super) const fn is_due(&self, core: &Core) -> bool {
+        core.room().given().abs_diff(self.log_given) >= LOOK_AFTER_BYTES
+    }
+
+    /// Takes a measurement: the process uses `used` bytes and may use `most`. Tells the pipeline whether to refuse
+    /// writes that add data. Returns whether the reserve is almost used up.
+    pub(super) fn update(&mut self, core: &mut Core, used: u64, most: u64) -> bool {
+        let view = core.pipeline().view();
+        let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;
+        self.log_given = core.room().given();
+        let free = self.free(used, most, data);
+        let reserve = (most / RESERVE_PART).min(RESERVE_BYTES_MAX);
+        let wanted = if self.is_short { reserve + reserve / RESUME_PART } else { reserve };
+        let is_short = free < wanted;
+        if is_short != self.is_short {
+            if is_short {
+                tracing::error!(
+                    target: "storage",
+                    used, most, "memory is nearly full: writes that add data are refused, reads continue"
+                );
+            } else {
+                tracing::warn!(target: "storage", used, most, "memory is available again: writes are accepted");
+            }
+            self.is_short = is_short;
+            core.pipeline_mut().refuse_growth(is_short);
+        }
+        free < reserve / LEAVE_PART
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_deleted_is_free_whether_the_system_has_it_back_or_not() {
+        let mut memory = Memory::default();
+        assert_eq!(memory.free(100, 1000, 50), 900);
+        assert_eq!(memory.free(950, 1000, 800), 50);
+        assert_eq!(memory.free(950, 1000, 600), 250, "the tree keeps it");
+        assert_eq!(memory.free(800, 1000, 600), 250, "the system has most of it back");
+        assert_eq!(memory.free(700, 1000, 600), 300);
+        assert_eq!(memory.free(960, 1000, 810), 40, "all of it is used again");
+    }
+}

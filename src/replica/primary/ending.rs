@@ -1,0 +1,133 @@
+//! Session expiry, and sessions whose end takes several transactions.
+//!
+//! One turn deletes at most as many ephemerals as one transaction may delete. The next turn starts when these transactions are published, so
+//! other requests run in between and the shards do not lag far behind. A session with more ephemerals waits in a queue for its next turn, so
+//! that it does not delay the others.
+
+use super::endings::Asker;
+use super::{Primary, has_room_for_session, transact_unanswered};
+use crate::ids::SessionId;
+use crate::pipeline::{Done, Pipeline, Sink};
+use crate::replica::batch::ReplyKind;
+use crate::replica::core::{Core, clients};
+use crate::replica::message::ConnectionId;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::response::put_header_reply;
+
+/// Closes sessions that have timed out.
+pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> Result<(), P::Stop> {
+    let now = core.now().instant;
+    if core.schedule_mut().allows_expiry(now) {
+        primary.endings().set_due(now);
+    }
+    primary.endings().retry();
+    continue_endings(primary, core)
+}
+
+/// Queues a close request if it needs several transactions. Returns whether it was queued.
+pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
+    let pipeline = core.pipeline();
+    let is_known = pipeline.sessions().timeout_ms(session).is_some();
+    let is_long = pipeline.sessions().is_ending(session) || pipeline.is_long_end(session);
+    if !is_known || !is_long || !takes_steps(primary, core) {
+        return false;
+    }
+    core.pipeline_mut().sessions_mut().set_closing(session);
+    primary.endings().ask(session, asker);
+    true
+}
+
+/// Whether a large close may currently be split into several transactions. A full log has space for at most one record.
+fn takes_steps(primary: &impl Primary, core: &Core) -> bool {
+    !core.room().is_disk_full() && primary.can_end_in_steps()
+}
+
+/// Runs the next turn, if the transactions of the previous one are published.
+pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> Result<(), P::Stop> {
+    if !primary.endings().is_ready(core.published().zxid()) {
+        return Ok(());
+    }
+    let mut left = core.pipeline().options().ending_step.max(1);
+    let mut in_line = primary.endings().len();
+    while left > 0 {
+        // Each queued session gets one step. Newly expired sessions come after them.
+        let next = if in_line > 0 { primary.endings().pop() } else { expire_next(primary, core) };
+        in_line = in_line.saturating_sub(1);
+        let Some(session) = next else { break };
+        if !primary.prepare_to_append(core)? {
+            // The next leader handles this session.
+            break;
+        }
+        let len = if takes_steps(primary, core) {
+            core.pipeline().end_len_bound(session)
+        } else {
+            core.pipeline().close_len_bound(session)
+        };
+        let has_room = core.has_room_for(len, 0);
+        primary.endings().note_room(has_room);
+        if has_room {
+            left = left.saturating_sub(1 + core.pipeline().view().ephemeral_count_of(session));
+            continue_end(primary, core, session);
+        } else {
+            left -= 1;
+            primary.endings().push(session);
+        }
+    }
+    Ok(())
+}
+
+fn expire_next(primary: &mut impl Primary, core: &mut Core) -> Option<SessionId> {
+    // Sessions stay alive until the log has space to close at least one.
+    if !has_room_for_session(core) {
+        return None;
+    }
+    primary.endings().expire_next(core.pipeline_mut().sessions_mut())
+}
+
+/// Creates the next transaction for closing a session, if one is needed.
+fn continue_end(primary: &mut impl Primary, core: &mut Core, session: SessionId) {
+    let (sessions, now) = (core.pipeline().sessions(), core.now().wall);
+    let (is_there, has_begun) = (sessions.timeout_ms(session).is_some(), sessions.is_ending(session));
+    if is_there && !has_begun && !primary.endings().is_asked(session) {
+        tracing::info!(target: "client", %session, "session expired");
+        core.meter_mut().count_expired_session();
+    }
+    let client = primary.endings().client(session);
+    if is_there && core.pipeline().is_long_end(session) && takes_steps(primary, core) {
+        transact_end(primary, core, client, |pipeline, sink| pipeline.continue_end(now, session, sink));
+        primary.endings().push(session);
+    } else {
+        let asker = primary.endings().take_asker(session);
+        let cxid = match asker {
+            // The learner waits for a transaction even if the session is already closed.
+            Some(Asker::Learner(cxid)) => Some(cxid),
+            Some(Asker::Client(_, xid)) => is_there.then_some(xid.0),
+            None => is_there.then_some(0),
+        };
+        if let Some(cxid) = cxid {
+            transact_end(primary, core, client, |pipeline, sink| pipeline.close_session(now, session, cxid, sink));
+        }
+        if primary.endings().is_asked(session) {
+            primary.endings().push(session);
+        }
+        if let Some(Asker::Client(connection, xid)) = asker {
+            let zxid = core.pipeline().zxid();
+            let frame = core.open_mut().put_frame(|frames| put_header_reply(frames, xid, zxid, ErrorCode::OK));
+            core.reply(connection, ReplyKind::Last(frame));
+        }
+    }
+    primary.on_ending(core, session);
+}
+
+/// Creates a closing transaction with `make`. Closes the session's connection unless it is `client`, which still waits
+/// for its response.
+fn transact_end(
+    primary: &mut impl Primary,
+    core: &mut Core,
+    client: Option<ConnectionId>,
+    make: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> Done,
+) {
+    let done = transact_unanswered(primary, core, make);
+    primary.endings().note_transaction(done.zxid);
+    clients::close_ended(core, done.ended, client);
+}

@@ -1,0 +1,123 @@
+//! The queue of sessions being closed. [`super::ending`] works through it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::ids::{SessionId, Zxid};
+use crate::replica::message::ConnectionId;
+use crate::session::Sessions;
+use crate::time::Instant;
+use crate::wire::header::Xid;
+
+/// The sender of a pending `closeSession`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Asker {
+    /// A client of this server.
+    Client(ConnectionId, Xid),
+    /// A learner, on behalf of a client. The closing transaction must carry this cxid.
+    Learner(i32),
+}
+
+/// The sessions that wait for their next closing transaction.
+#[derive(Default)]
+pub(crate) struct Endings {
+    line: VecDeque<SessionId>,
+    /// Pending close requests per session, in arrival order.
+    askers: BTreeMap<SessionId, VecDeque<Asker>>,
+    /// The last transaction created to close a session.
+    last: Zxid,
+    /// Sessions that had timed out at this instant expire, unless they are touched before their turn.
+    due: Instant,
+    /// The log had no space for the last session tried. Retry when there is more space, or at the next tick.
+    waits_for_room: bool,
+}
+
+impl Endings {
+    /// The local client that waits for this session to close.
+    pub(super) fn client(&self, session: SessionId) -> Option<ConnectionId> {
+        self.askers.get(&session)?.iter().find_map(|asker| match asker {
+            Asker::Client(connection, _) => Some(*connection),
+            Asker::Learner(_) => None,
+        })
+    }
+
+    /// Whether this connection waits for the response to its `closeSession`.
+    pub(crate) fn owes(&self, session: SessionId, connection: ConnectionId) -> bool {
+        self.client(session) == Some(connection)
+    }
+
+    /// Whether no close request is pending and no session is partly closed. An earlier release would keep such a
+    /// session alive.
+    pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
+        self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
+    }
+
+    /// Queues a close request.
+    pub(super) fn ask(&mut self, session: SessionId, asker: Asker) {
+        if !self.line.contains(&session) {
+            self.line.push_back(session);
+        }
+        self.askers.entry(session).or_default().push_back(asker);
+    }
+
+    pub(super) fn is_asked(&self, session: SessionId) -> bool {
+        self.askers.contains_key(&session)
+    }
+
+    /// Removes the oldest pending close request of this session.
+    pub(super) fn take_asker(&mut self, session: SessionId) -> Option<Asker> {
+        let askers = self.askers.get_mut(&session)?;
+        let asker = askers.pop_front();
+        if askers.is_empty() {
+            self.askers.remove(&session);
+        }
+        asker
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.line.len()
+    }
+
+    pub(super) fn pop(&mut self) -> Option<SessionId> {
+        self.line.pop_front()
+    }
+
+    /// Queues a session for another step.
+    pub(super) fn push(&mut self, session: SessionId) {
+        self.line.push_back(session);
+    }
+
+    /// Lets the sessions expire that have timed out at `now`.
+    pub(super) const fn set_due(&mut self, now: Instant) {
+        self.due = now;
+    }
+
+    /// Marks the next session that has timed out as closing, and returns it.
+    pub(super) fn expire_next(&self, sessions: &mut Sessions) -> Option<SessionId> {
+        loop {
+            let session = sessions.expire_next(self.due)?;
+            // A session that a former leader partly closed may already be queued by a close request.
+            if !sessions.is_ending(session) || !self.line.contains(&session) {
+                return Some(session);
+            }
+        }
+    }
+
+    /// Whether the next turn may start: the previous one is published, and did not run out of log space.
+    pub(super) fn is_ready(&self, published: Zxid) -> bool {
+        !self.waits_for_room && self.last <= published
+    }
+
+    pub(super) const fn note_transaction(&mut self, zxid: Zxid) {
+        self.last = zxid;
+    }
+
+    /// Records whether the log had space for the last session tried.
+    pub(super) const fn note_room(&mut self, has_room: bool) {
+        self.waits_for_room = !has_room;
+    }
+
+    /// Allows a retry, because the log may have more space.
+    pub(crate) const fn retry(&mut self) {
+        self.waits_for_room = false;
+    }
+}

@@ -1,0 +1,88 @@
+//! The work of a *primary*, the server that creates transactions: a standalone server or a leader.
+//!
+//! The functions here are the same for both. [`Primary`] lists what differs.
+
+mod ending;
+mod endings;
+mod requests;
+mod upkeep;
+
+pub(super) use ending::{continue_endings, defer_end};
+pub(super) use endings::{Asker, Endings};
+pub(super) use requests::{can_handle_now, handle_connect, handle_write, has_room_for_write};
+pub(super) use upkeep::{change_key, maintain};
+
+use super::core::Core;
+use super::message::ConnectionId;
+use crate::ids::{SessionId, Zxid};
+use crate::pipeline::{Done, Pipeline, Sink};
+use crate::session::Owner;
+
+/// A server that creates transactions. The methods with a default concern learners, which only a leader has.
+pub(crate) trait Primary {
+    /// Why the server must give up its role. The caller returns it at once.
+    type Stop;
+
+    /// Call this before each transaction. Launches the open batch if it is full. Returns whether this server may create
+    /// transactions now.
+    fn prepare_to_append(&mut self, core: &mut Core) -> Result<bool, Self::Stop>;
+
+    /// The sessions being closed.
+    fn endings(&mut self) -> &mut Endings;
+
+    /// Activates or withdraws the key from which session passwords are derived, if that is necessary.
+    fn update_key(&mut self, core: &mut Core) -> Result<(), Self::Stop>;
+
+    /// Whether a session may be closed in several transactions.
+    fn can_end_in_steps(&self) -> bool {
+        true
+    }
+
+    /// A record joins the open batch.
+    fn on_record(&mut self, _zxid: Zxid, _record: &[u8]) {}
+
+    /// A local client's `sync` joins the open batch.
+    fn on_sync(&mut self, _core: &mut Core) {}
+
+    /// A session is resumed on a local connection. The response is not queued yet.
+    fn on_resumed(&mut self, _core: &mut Core, _session: SessionId, _at: ConnectionId, _previous: Option<Owner>) {}
+
+    /// A session has ended, or has taken a step towards its end.
+    fn on_ending(&mut self, _core: &mut Core, _session: SessionId) {}
+}
+
+/// Lets the pipeline make a transaction, and adds its record to the open batch. The response frame is left for the
+/// caller.
+fn transact(
+    primary: &mut impl Primary,
+    core: &mut Core,
+    make: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> Done,
+) -> Done {
+    let done = core.with_sink(make);
+    if done.logged {
+        add_record(primary, core, done.zxid);
+    }
+    done
+}
+
+/// Like [`transact`], for a transaction whose response no local client waits for.
+pub(super) fn transact_unanswered(
+    primary: &mut impl Primary,
+    core: &mut Core,
+    make: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> Done,
+) -> Done {
+    let frame_start = core.open().frames_len();
+    let done = transact(primary, core, make);
+    core.open_mut().discard_frame(frame_start);
+    done
+}
+
+fn add_record(primary: &mut impl Primary, core: &mut Core, zxid: Zxid) {
+    primary.on_record(zxid, core.open().new_record());
+    core.add_record(zxid);
+}
+
+/// Whether the log has space to create a session. That record may use the reserve.
+fn has_room_for_session(core: &Core) -> bool {
+    core.has_room_for(core.pipeline().create_len_bound(), 0)
+}

@@ -1,0 +1,45 @@
+//! Transactions that no client asks for.
+
+use super::ending::expire_sessions;
+use super::{Primary, has_room_for_session, transact_unanswered};
+use crate::ids::Zxid;
+use crate::replica::core::{Core, SESSION_RESERVE_BYTES};
+use crate::zab::KeyPlan;
+
+/// The work of one tick: expires sessions, updates the session key and removes containers.
+pub(crate) fn maintain<P: Primary>(primary: &mut P, core: &mut Core) -> Result<(), P::Stop> {
+    if !primary.prepare_to_append(core)? {
+        return Ok(());
+    }
+    let now = core.now().instant;
+    let containers_max = core.schedule_mut().claim_container_check(now);
+    expire_sessions(primary, core)?;
+    primary.update_key(core)?;
+    containers_max.map_or(Ok(()), |most| remove_containers(primary, core, most))
+}
+
+/// Removes up to `most` empty containers and TTL znodes whose time has passed (Apache's `ContainerManager`).
+fn remove_containers<P: Primary>(primary: &mut P, core: &mut Core, most: usize) -> Result<(), P::Stop> {
+    let now = core.now().wall;
+    for path in core.pipeline().container_candidates(now).into_iter().take(most) {
+        let len = core.pipeline().delete_container_len_bound(&path);
+        if !primary.prepare_to_append(core)? || !core.has_room_for(len, SESSION_RESERVE_BYTES) {
+            break;
+        }
+        transact_unanswered(primary, core, |pipeline, sink| pipeline.delete_container(now, &path, sink));
+    }
+    Ok(())
+}
+
+/// Activates or withdraws the session key. Returns the transaction's zxid, or `None` if it cannot be created now.
+pub(crate) fn change_key<P: Primary>(primary: &mut P, core: &mut Core, plan: KeyPlan) -> Result<Option<Zxid>, P::Stop> {
+    if !primary.prepare_to_append(core)? || !has_room_for_session(core) {
+        return Ok(None);
+    }
+    let now = core.now().wall;
+    let done = transact_unanswered(primary, core, |pipeline, sink| match plan {
+        KeyPlan::Use => pipeline.bring_key_into_use(now, sink),
+        KeyPlan::Withdraw => pipeline.withdraw_key(now, sink),
+    });
+    Ok(Some(done.zxid))
+}

@@ -1,0 +1,63 @@
+//! The queries behind four-letter commands, which need data from every shard and from the replica.
+
+use std::collections::VecDeque;
+
+use super::core::Core;
+use super::message::{Ask, Part, Question, ReplicaReport, SessionReport, ToShard};
+
+/// Maximum pending queries. Above it the oldest is dropped, and its connection times out.
+const PENDING_MAX: usize = 4096;
+
+/// The queries that wait for the shards, each with the parts received so far.
+#[derive(Default)]
+pub(super) struct Queries {
+    pending: VecDeque<(Ask, Vec<Part>)>,
+}
+
+impl Queries {
+    /// Asks every shard for its part.
+    pub(super) fn start(&mut self, core: &mut Core, ask: Ask) {
+        if ask.question == Question::ResetStats {
+            core.meter_mut().reset();
+            core.pipeline_mut().reset_quota_errors();
+        }
+        if self.pending.len() == PENDING_MAX {
+            self.pending.pop_front();
+        }
+        self.pending.push_back((ask, Vec::new()));
+        core.tell_shards(&ToShard::Tell(ask));
+    }
+
+    /// Adds a shard's part. Returns all parts if this was the last of `shards`.
+    pub(super) fn add_part(&mut self, ask: Ask, part: Part, shards: usize) -> Option<Vec<Part>> {
+        let index = self.pending.iter().position(|(pending, _)| *pending == ask)?;
+        let (_, parts) = &mut self.pending[index];
+        parts.push(part);
+        if parts.len() < shards {
+            return None;
+        }
+        self.pending.remove(index).map(|(_, parts)| parts)
+    }
+}
+
+/// The replica's part of an answer, without the ensemble status.
+pub(super) fn report(core: &Core, question: Question) -> ReplicaReport {
+    let (pipeline, now) = (core.pipeline(), core.now().instant);
+    let mut report = core.meter().report();
+    report.outstanding = core.queue().segment_count() + core.open().records();
+    report.queues.changes_in_flight = core.queue().uncommitted_changes();
+    report.quota_errors = pipeline.quota_errors().clone();
+    report.session_count = pipeline.sessions().len() as u64;
+    report.digests = pipeline.tree().digest_history().map(|sample| (sample.zxid, sample.digest)).collect();
+    if question == Question::Sessions {
+        let sessions = pipeline.sessions().dump().into_iter();
+        report.sessions = sessions
+            .map(|session| SessionReport {
+                session: session.session,
+                timeout_ms: session.timeout_ms,
+                expires_in_ms: u64::try_from(session.expires.since(now).as_millis()).unwrap_or(u64::MAX),
+            })
+            .collect();
+    }
+    report
+}

@@ -1,0 +1,9 @@
+//! A server without an ensemble. It commits a batch when its own log has synced it.
+
+mod gather;
+mod state;
+
+pub(super) use state::Standalone;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! Ends of sessions that take several transactions, on a server that stands alone.
+
+use super::*;
+use crate::session::ENDING_MS;
+use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
+
+const OTHER: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
+
+/// A server that deletes two ephemerals at once, and has this session with five.
+fn with_session(session: SessionId, timeout_ms: i32) -> Replica {
+    let options = pipeline::Options { ending_step: 2, ..pipeline::Options::default() };
+    let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
+    for number in 1..=5 {
+        let header = TxnHeader { session, cxid: 1, zxid: Zxid(number), time: WallTime(0), op: OpCode::CREATE };
+        let create = CreateTxn {
+            path: format!("/{number}").into(),
+            data: None,
+            acl: AclList::OPEN,
+            kind: CreateKind::Ephemeral,
+            parent_cversion: -1,
+        };
+        tree.apply(&header, &Txn::Create(create), &mut Vec::new());
+    }
+    let mut sessions = Sessions::new(2000, first_id(ServerId(0), at(0).wall));
+    sessions.add(session, timeout_ms, None, at(0).instant);
+    replica_of(Pipeline::new(options, tree, sessions, Zxid(5)))
+}
+
+/// What the server does until its log has something to make durable; then that is so.
+fn step(replica: &mut Replica, now: Now) -> Vec<ToShard> {
+    let mut told = Vec::new();
+    replica.settle(now);
+    while let Some(action) = replica.poll_action() {
+        match action {
+            Action::Append(batch) => {
+                replica.handle(now, Event::LogDurable(batch.last()));
+                break;
+            }
+            Action::ToShard(_, message) => told.push(message),
+            _ => {}
+        }
+    }
+    told
+}
+
+/// Whose requests have been answered so far.
+fn answered(told: &[ToShard]) -> Vec<(ConnectionId, ReplyKind)> {
+    let published = told.iter().filter_map(|message| match message {
+        ToShard::Published(published) => Some(published),
+        _ => None,
+    });
+    let replies = published.flat_map(|published| &published.segments).flat_map(|segment| &segment.replies[0]);
+    replies.map(|reply| (reply.connection, reply.kind.clone())).collect()
+}
+
+/// 100,000 ephemerals kept everybody waiting for 0.3 s.
+#[test]
+fn requests_of_others_come_between_the_steps_of_a_long_end() {
+    let session = SessionId(7);
+    let mut replica = with_session(session, 30_000);
+    replica.handle(at(1), Event::LogRoom { admit_through: 1 << 40, full: false });
+    write(&mut replica, at(1), session, 1, OpCode::CLOSE_SESSION, Vec::new());
+    // What comes behind it is answered neither before nor after.
+    write(&mut replica, at(1), session, 2, OpCode::CREATE, create("/late", b"", AclList::OPEN, 1));
+    replica.handle(at(1), items(vec![heard(session, at(1))], Vec::new()));
+    let (mut told, mut left) = (Vec::new(), Vec::new());
+    for _ in 0..20 {
+        let connect = ShardItem::Connect(Connect::anew(OTHER, 30_000));
+        replica.handle(at(1), items(vec![connect], Vec::new()));
+        told.extend(step(&mut replica, at(1)));
+        left.push(replica.core().pipeline().view().ephemeral_count());
+    }
+    left.dedup();
+    assert_eq!(left, [5, 3, 1, 0]);
+    let told = answered(&told);
+    let end = told.iter().position(|(connection, _)| *connection == CONNECTION).expect("the end is answered");
+    assert!(matches!(told[end].1, ReplyKind::Last(_)), "{:?}", told[end]);
+    assert!(end >= 4, "only {end} others were answered meanwhile");
+    assert_eq!(told.iter().filter(|(connection, _)| *connection == CONNECTION).count(), 1);
+    assert_eq!(replica.core().pipeline().sessions().timeout_ms(session), None);
+}
+
+#[test]
+fn a_long_end_that_was_interrupted_goes_on_after_the_restart() {
+    let session = SessionId(7);
+    let mut replica = with_session(session, ENDING_MS);
+    replica.handle(at(1), Event::LogRoom { admit_through: 1 << 40, full: false });
+    write(&mut replica, at(1), session, 1, OpCode::SET_DATA, Vec::new());
+    assert!(matches!(answered(&run(&mut replica, at(1)))[..], [(CONNECTION, ReplyKind::Last(_))]), "it is over");
+    for secs in 1..=3 {
+        replica.handle(at(secs), Event::Tick);
+        run(&mut replica, at(secs));
+    }
+    assert_eq!(replica.core().pipeline().view().ephemeral_count(), 0);
+    assert!(replica.core().pipeline().sessions().is_empty());
+    assert_eq!(replica.core().pipeline().zxid(), Zxid(8), "it does not begin anew");
+}
+
+/// Many short ends at once take as long as a long one.
+#[test]
+fn sessions_that_expire_together_end_a_few_at_a_time() {
+    let mut replica = with_session(SessionId(7), 4000);
+    replica.handle(at(1), Event::LogRoom { admit_through: 1 << 40, full: false });
+    for id in 100..110 {
+        replica.core_mut().pipeline_mut().sessions_mut().add(SessionId(id), 4000, None, at(0).instant);
+    }
+    let mut left = vec![replica.core().pipeline().sessions().len()];
+    for secs in 1..=6 {
+        replica.handle(at(secs), Event::Tick);
+        left.push(replica.core().pipeline().sessions().len());
+    }
+    for _ in 0..20 {
+        step(&mut replica, at(6));
+        left.push(replica.core().pipeline().sessions().len());
+    }
+    assert_eq!(*left.last().unwrap(), 0);
+    assert!(left.is_sorted_by(|before, after| after <= before && before - after <= 2), "{left:?}");
+    assert_eq!(replica.report(Question::Stats).expired_count, 11);
+}
