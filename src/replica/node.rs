@@ -13,6 +13,7 @@ use super::message::{
 use super::queries::{self, Queries};
 use super::standalone::Standalone;
 use crate::pipeline::Pipeline;
+use crate::storage::core::Report;
 use crate::storage::epochs::Epochs;
 use crate::time::Instant;
 use crate::tree::Version;
@@ -62,7 +63,8 @@ impl Replica {
         self.begin(now);
         match event {
             Event::Shard(batch) => self.handle_shard(batch),
-            Event::SnapshotDone(_) => self.core.handle_snapshot_done(),
+            Event::Log(Report::SnapshotDone(done)) => self.core.handle_snapshot_ended(Some(done.len)),
+            Event::Log(Report::SnapshotFailed { .. }) => self.core.handle_snapshot_ended(None),
             Event::Tick => self.tick(),
             event => match &mut self.mode {
                 Mode::Standalone(standalone) => standalone.handle(&mut self.core, event),
@@ -228,13 +230,6 @@ impl Replica {
     /// Whether this member keeps out of its ensemble because the leader's state does not contain its data.
     pub fn has_refused(&self) -> bool {
         self.member().is_some_and(Member::has_refused)
-    }
-
-    /// Logs that the storage keeps the files which the leader's snapshot replaces.
-    pub fn tell_kept(&self) {
-        if let Some(member) = self.member() {
-            member.log_kept_files();
-        }
     }
 }
 

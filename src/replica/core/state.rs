@@ -15,6 +15,8 @@ use crate::pipeline::{Pipeline, Sink};
 use crate::replica::batch::{Published, ReplyKind, Segment};
 use crate::replica::event::{Action, Now, Options};
 use crate::replica::message::{ConnectionId, Standing, ToShard};
+use crate::storage::core::Command;
+use crate::storage::image::ImageSource;
 use crate::storage::log::Batch;
 use crate::time::Instant;
 use crate::tree::Version;
@@ -237,7 +239,7 @@ impl Core {
         self.meter.count_batch();
         self.room.consume(batch.cost());
         self.log_end = batch.last();
-        self.emit(Action::Append(batch));
+        self.emit(Action::Log(Command::Append(batch)));
     }
 
     /// The last record that was handed to the log.
@@ -317,11 +319,15 @@ impl Core {
     /// has finished.
     pub(crate) fn start_snapshot_if_logged(&mut self) {
         if let Some((version, sessions)) = self.snapshots.take_covered(self.log_durable) {
-            self.emit(Action::Snapshot { version, sessions });
+            self.emit(Action::Log(Command::Snapshot(Box::new(ImageSource::new(version, sessions)))));
         }
     }
 
-    pub(crate) const fn handle_snapshot_done(&mut self) {
+    /// The storage has written the snapshot, with `len` bytes, or has failed to.
+    pub(crate) fn handle_snapshot_ended(&mut self, len: Option<u64>) {
+        if let Some(len) = len {
+            self.snapshots.note_len(len);
+        }
         self.snapshots.finish();
         self.meter.count_snapshot();
     }

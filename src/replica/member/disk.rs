@@ -6,8 +6,9 @@ use std::collections::VecDeque;
 use crate::ids::Zxid;
 use crate::replica::core::Core;
 use crate::replica::event::Action;
+use crate::storage::core::Command;
 use crate::storage::epochs::{EpochChange, Epochs};
-use crate::tree::Version;
+use crate::storage::image::ImageSource;
 
 /// The saved epochs and the pending storage operations.
 pub(crate) struct Disk {
@@ -71,7 +72,7 @@ impl Disk {
             "epochs must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"
         );
         self.pending.push_back((Work::Save(epochs), self.role_number));
-        core.emit(Action::SaveEpochs(change));
+        core.emit(Action::Log(Command::SaveEpochs(change)));
     }
 
     pub(super) fn truncate(&mut self, core: &mut Core, to: Zxid) {
@@ -82,20 +83,19 @@ impl Disk {
             );
         }
         self.pending.push_back((Work::Truncate { to }, self.role_number));
-        core.emit(Action::Truncate(to));
+        core.emit(Action::Log(Command::Truncate { to }));
     }
 
-    /// Saves the leader's snapshot at `zxid`, with the pipeline's sessions.
-    pub(super) fn install(&mut self, core: &mut Core, zxid: Zxid, version: Version, is_foreign: bool) {
+    /// Saves the leader's snapshot at `zxid`, and starts a new log after it.
+    pub(super) fn install(&mut self, core: &mut Core, zxid: Zxid, source: Box<ImageSource>, log_id: u64) {
         self.pending.push_back((Work::Install(zxid), self.role_number));
-        let sessions = core.pipeline().sessions().iter().collect();
-        core.emit(Action::Install { version, sessions, is_foreign });
+        core.emit(Action::Log(Command::Install { source, log_id }));
     }
 
     /// Tells the log core which part of the log learners still need, if that has changed.
     pub(super) fn keep_log(&mut self, core: &mut Core, needed: Option<Zxid>) {
         if std::mem::replace(&mut self.log_kept, needed) != needed {
-            core.emit(Action::KeepLog(needed));
+            core.emit(Action::Log(Command::Keep(needed)));
         }
     }
 

@@ -3,24 +3,19 @@
 use super::context::{Context, Step, StepDown};
 use super::disk::Requester;
 use super::role::Role;
-use super::{doubt, replacing, transitions};
+use super::{advice, doubt, replacing, transitions};
 use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
 use crate::replica::event::{Action, Event, Reloaded};
+use crate::storage::core::Report;
 use crate::wire::election::Notification;
 
 pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Step {
     match event {
-        Event::LogDurable(through) => handle_durable(role, cx, through),
-        Event::LogRoom { admit_through, full } => handle_room(role, cx, admit_through, full),
+        Event::Log(report) => return handle_report(role, cx, &report),
+        Event::Reloaded(state) => handle_truncated(role, cx, *state),
         Event::Configured => return handle_configured(role, cx),
         Event::ConfigureFailed => return handle_configure_failed(role, cx),
-        Event::EpochsSaved => handle_epochs_saved(role, cx),
-        Event::EpochsFailed => return handle_epochs_failed(role, cx),
-        Event::Truncated(state) => handle_truncated(role, cx, *state),
-        Event::TruncateImpossible => return handle_truncate_impossible(role, cx),
-        Event::Installed(zxid) => handle_installed(role, cx, zxid),
-        Event::InstallFailed(zxid) => handle_install_failed(role, cx, zxid),
         Event::Notification { from, bytes } => handle_notification(cx, from, &bytes),
         // Elections do not wait for unreachable peers.
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
@@ -32,6 +27,24 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
             // A late event on a connection of an earlier role.
             (Role::Settling | Role::Looking(_), _) => {}
         },
+    }
+    Ok(())
+}
+
+fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
+    match *report {
+        Report::Durable { through, .. } => handle_durable(role, cx, through),
+        Report::Room { admit_through, full } => handle_room(role, cx, admit_through, full),
+        Report::EpochsSaved => handle_epochs_saved(role, cx),
+        Report::EpochsFailed { .. } => return handle_epochs_failed(role, cx),
+        Report::TruncateImpossible { .. } => return handle_truncate_impossible(role, cx),
+        Report::Kept { .. } => advice::log_kept_files(&cx.options.data_folders),
+        Report::Installed { zxid } => handle_installed(role, cx, zxid),
+        Report::InstallFailed { zxid, .. } => handle_install_failed(role, cx, zxid),
+        // These are the same for every server, so `Replica` handles them.
+        Report::SnapshotDone(_) | Report::SnapshotFailed { .. } => {}
+        // `Event::Reloaded` follows a truncation. The caller stops the replica when the log has failed or closed.
+        Report::Truncated { .. } | Report::Purged { .. } | Report::Failed(_) | Report::Closed => {}
     }
     Ok(())
 }

@@ -1,9 +1,12 @@
 //! Replaces the state in memory, with the leader's snapshot or with what a truncated log contains.
 
+use std::hash::BuildHasher;
+
 use super::context::Context;
 use super::reconfiguring::{self, DataSource};
 use crate::ids::Zxid;
 use crate::replica::event::Reloaded;
+use crate::storage::image::ImageSource;
 use crate::tree::Version;
 
 /// Installs the leader's snapshot: in memory at once, and on disk when the storage reports it. A server that stops in
@@ -14,7 +17,11 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     cx.core.publish_head();
     cx.history.reset(zxid);
     tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
-    cx.disk.install(cx.core, zxid, version, is_foreign);
+    let sessions = cx.core.pipeline().sessions().iter().collect();
+    let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
+    // Each process has its own random seed, and no two of its installations begin at the same instant.
+    let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed).hash_one((zxid.0, cx.now().0));
+    cx.disk.install(cx.core, zxid, source, log_id);
 }
 
 /// Takes the state that the storage has reloaded after truncating the log to `zxid`.

@@ -16,7 +16,7 @@ use super::reconfiguring::{self, DataSource};
 use super::refusal::Refusal;
 use super::role::Role;
 use super::stats::Stats;
-use super::{advice, doubt, events, transitions};
+use super::{doubt, events, transitions};
 use crate::election::{self, Election};
 use crate::ids::SessionId;
 use crate::pipeline;
@@ -299,10 +299,6 @@ impl Member {
 
     pub(crate) const fn commits(&self) -> u64 {
         self.stats.commits()
-    }
-
-    pub(crate) fn log_kept_files(&self) {
-        advice::log_kept_files(&self.options.data_folders);
     }
 
     pub(crate) fn report(&self, core: &Core) -> EnsembleReport {

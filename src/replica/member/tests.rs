@@ -6,6 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::context::Context;
 use super::following::{HELD_SLOW_BYTES, LONG_READ_PAUSE, SLOW_READ_PAUSE, STEP_READ_PAUSE};
 use super::role::Role;
@@ -19,6 +21,10 @@ use crate::replica::event::{Action, DialId, Event, Now, Options};
 use crate::replica::message::{Connect, ConnectionId, Question, ShardBatch, ShardItem, Standing, ToShard, Write};
 use crate::replica::{Epochs, Replica};
 use crate::session::{Sessions, first_id};
+use crate::storage::StorageError;
+use crate::storage::core::{Command, Report};
+use crate::storage::disk::DiskError;
+use crate::storage::snapshot::SnapshotDone;
 use crate::time::{Instant, WallTime};
 use crate::tree::{self, Tree};
 use crate::wire::acl::AclList;
@@ -180,7 +186,7 @@ impl World {
         };
         for id in 1..=3 {
             let mut replica = replica(id, &membership, options.clone(), world.now());
-            replica.handle(world.now(), Event::LogRoom { admit_through: u64::MAX / 2, full: false });
+            replica.handle(world.now(), Event::room(u64::MAX / 2, false));
             world.servers.insert(id, replica);
         }
         world
@@ -233,28 +239,20 @@ impl World {
     /// The log of a server has room for so much in all.
     fn room(&mut self, id: i64, admit_through: u64, full: bool) {
         self.logs.get_mut(&id).unwrap().1 = admit_through;
-        self.events.push_back((id, Event::LogRoom { admit_through, full }));
+        self.events.push_back((id, Event::room(admit_through, full)));
         self.run(50);
     }
 
     fn perform(&mut self, id: i64) {
         let now = self.now();
-        let replica = self.servers.get_mut(&id).unwrap();
-        replica.settle(now);
-        while let Some(action) = replica.poll_action() {
+        self.servers.get_mut(&id).unwrap().settle(now);
+        while let Some(action) = self.servers.get_mut(&id).unwrap().poll_action() {
             match action {
+                Action::Log(command) => self.perform_log(id, command),
                 Action::Configure { .. } if self.unsavable.contains(&id) => {
                     self.events.push_back((id, Event::ConfigureFailed));
                 }
                 Action::Configure { .. } => self.events.push_back((id, Event::Configured)),
-                Action::Append(batch) => {
-                    let (given, room) = self.logs.get_mut(&id).unwrap();
-                    *given += batch.cost();
-                    if *given <= *room {
-                        self.events.push_back((id, Event::LogDurable(batch.last())));
-                    }
-                }
-                Action::SaveEpochs(_) => self.events.push_back((id, Event::EpochsSaved)),
                 Action::ToShard(_, message) => {
                     if let ToShard::Standing(standing, _) = &message {
                         self.stood.insert(id, *standing);
@@ -274,39 +272,8 @@ impl World {
                 Action::Dial(dial, leader) => drop(self.dialling.insert(id, (dial, leader.0))),
                 // It was hung up on meanwhile.
                 Action::ToLeader(..) if self.refused.contains_key(&id) || !self.links.contains_key(&id) => {}
-                Action::ToLeader(dial, mut bytes) => {
-                    let mark = bytes.windows(4).position(|word| word == b"key1");
-                    if let Some(mark) = mark.filter(|_| self.without_keys.contains(&id)) {
-                        bytes[mark..mark + 4].fill(0);
-                    }
-                    if self.has_apache_learners
-                        && bytes.starts_with(&crate::wire::quorum::PacketType::FOLLOWERINFO.0.to_be_bytes())
-                    {
-                        // Type, zxid, length, and 20 bytes that both have.
-                        let len = i32::from_be_bytes(*bytes[12..].first_chunk().expect("a length")) as usize;
-                        bytes.drain(36..16 + len);
-                        bytes[12..16].copy_from_slice(&20_i32.to_be_bytes());
-                    }
-                    let (_, leader, link) = self.links[&id];
-                    assert_eq!(self.links[&id].0, dial);
-                    // Torn, as on a real link.
-                    let (head, tail) = bytes.split_at(bytes.len() / 2);
-                    self.events.push_back((leader, Event::LinkBytes(link, head.to_vec())));
-                    self.events.push_back((leader, Event::LinkBytes(link, tail.to_vec())));
-                }
-                Action::ToLink(link, mut bytes) => {
-                    let mark = bytes.windows(4).position(|word| word == b"zoo1");
-                    if let Some(mark) = mark.filter(|_| self.has_apache_leader) {
-                        bytes[mark..mark + 4].fill(0);
-                    }
-                    // One whose other end has hung up while this server was away takes nothing.
-                    let Some((learner, (dial, ..))) = self.links.iter().find(|(_, (.., other))| *other == link) else {
-                        continue;
-                    };
-                    let (head, tail) = bytes.split_at(bytes.len() / 3);
-                    self.events.push_back((*learner, Event::LeaderBytes(*dial, head.to_vec())));
-                    self.events.push_back((*learner, Event::LeaderBytes(*dial, tail.to_vec())));
-                }
+                Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes),
+                Action::ToLink(link, bytes) => self.send_to_link(link, bytes),
                 Action::CloseLink(link) => {
                     for (learner, (dial, ..)) in self.links.extract_if(.., |_, (.., other)| *other == link) {
                         self.events.push_back((learner, Event::LeaderLost(dial)));
@@ -321,10 +288,6 @@ impl World {
                         self.events.push_back((leader, Event::LinkClosed(link)));
                     }
                 }
-                Action::Snapshot { version, sessions } => {
-                    self.snapshots.entry(id).or_default().push((version.zxid(), sessions.len()));
-                    self.events.push_back((id, Event::SnapshotDone(version.zxid())));
-                }
                 Action::SnapshotToLink { link, version, sessions, configuration } => {
                     let mut writer = crate::storage::apache::SnapWriter::new(version, sessions);
                     if let Some(configuration) = configuration {
@@ -336,21 +299,78 @@ impl World {
                     self.events.push_back((*learner, Event::LeaderBytes(*dial, bytes)));
                 }
                 Action::TellWhenSent(link) => self.events.push_back((id, Event::LinkSent(link))),
-                Action::KeepLog(_) => {}
                 Action::LogToLink { .. } => panic!("the history in memory is long enough here"),
-                Action::Install { version, .. } => {
-                    let done = Event::Installed(version.zxid());
-                    if let Some(held) = &mut self.installing {
-                        held.push(done);
-                        continue;
-                    }
-                    self.events.push_back((id, done));
-                    self.events.push_back((id, Event::LogRoom { admit_through: u64::MAX / 2, full: false }));
-                }
-                Action::Truncate(_) if self.logs_begin_late => self.events.push_back((id, Event::TruncateImpossible)),
-                Action::Truncate(_) => panic!("there is nothing to truncate"),
             }
         }
+    }
+
+    fn perform_log(&mut self, id: i64, command: Command) {
+        match command {
+            Command::Append(batch) => {
+                let (given, room) = self.logs.get_mut(&id).unwrap();
+                *given += batch.cost();
+                if *given <= *room {
+                    self.events.push_back((id, Event::durable(batch.last())));
+                }
+            }
+            Command::SaveEpochs(_) => self.events.push_back((id, Event::Log(Report::EpochsSaved))),
+            Command::Snapshot(source) => {
+                let info = source.info();
+                self.snapshots.entry(id).or_default().push((info.zxid, info.sessions as usize));
+                let done = SnapshotDone { zxid: info.zxid, len: 0, records: 0 };
+                self.events.push_back((id, Event::Log(Report::SnapshotDone(done))));
+            }
+            Command::Keep(_) => {}
+            Command::Install { source, .. } => {
+                let done = Event::Log(Report::Installed { zxid: source.info().zxid });
+                if let Some(held) = &mut self.installing {
+                    held.push(done);
+                    return;
+                }
+                self.events.push_back((id, done));
+                self.events.push_back((id, Event::room(u64::MAX / 2, false)));
+            }
+            Command::Truncate { to } if self.logs_begin_late => {
+                let error = StorageError::Disk(DiskError::Full { file: "log".to_owned() });
+                self.events.push_back((id, Event::Log(Report::TruncateImpossible { to, error })));
+            }
+            Command::Tick | Command::Close => panic!("only the shell sends these commands"),
+            Command::Truncate { .. } => panic!("there is nothing to truncate"),
+        }
+    }
+
+    fn send_to_leader(&mut self, id: i64, dial: DialId, mut bytes: Vec<u8>) {
+        let mark = bytes.windows(4).position(|word| word == b"key1");
+        if let Some(mark) = mark.filter(|_| self.without_keys.contains(&id)) {
+            bytes[mark..mark + 4].fill(0);
+        }
+        if self.has_apache_learners && bytes.starts_with(&crate::wire::quorum::PacketType::FOLLOWERINFO.0.to_be_bytes())
+        {
+            // Type, zxid, length, and 20 bytes that both have.
+            let len = i32::from_be_bytes(*bytes[12..].first_chunk().expect("a length")) as usize;
+            bytes.drain(36..16 + len);
+            bytes[12..16].copy_from_slice(&20_i32.to_be_bytes());
+        }
+        let (_, leader, link) = self.links[&id];
+        assert_eq!(self.links[&id].0, dial);
+        // Torn, as on a real link.
+        let (head, tail) = bytes.split_at(bytes.len() / 2);
+        self.events.push_back((leader, Event::LinkBytes(link, head.to_vec())));
+        self.events.push_back((leader, Event::LinkBytes(link, tail.to_vec())));
+    }
+
+    fn send_to_link(&mut self, link: LinkId, mut bytes: Vec<u8>) {
+        let mark = bytes.windows(4).position(|word| word == b"zoo1");
+        if let Some(mark) = mark.filter(|_| self.has_apache_leader) {
+            bytes[mark..mark + 4].fill(0);
+        }
+        // One whose other end has hung up while this server was away takes nothing.
+        let Some((learner, (dial, ..))) = self.links.iter().find(|(_, (.., other))| *other == link) else {
+            return;
+        };
+        let (head, tail) = bytes.split_at(bytes.len() / 3);
+        self.events.push_back((*learner, Event::LeaderBytes(*dial, head.to_vec())));
+        self.events.push_back((*learner, Event::LeaderBytes(*dial, tail.to_vec())));
     }
 
     fn standings(&self) -> Vec<Standing> {
@@ -574,7 +594,7 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
         assert_eq!(world.snapshots.get(&id), None, "server {id}");
         let last = server.core().log_end();
         world.logs.get_mut(&id).unwrap().1 = u64::MAX / 2;
-        world.events.push_back((id, Event::LogDurable(last)));
+        world.events.push_back((id, Event::durable(last)));
         world.run(200);
         let (zxid, _) = world.snapshots[&id][0];
         assert!(zxid <= last, "server {id}: {zxid}");
@@ -644,7 +664,7 @@ fn an_observer_with_a_full_disk_stands_down_before_it_holds_too_much() {
     assert!(given >= held_max, "what was applied is the log's to take");
     world.room(1, u64::MAX / 2, false);
     let last = world.servers[&1].core().log_end();
-    world.events.push_back((1, Event::LogDurable(last)));
+    world.events.push_back((1, Event::durable(last)));
     world.run(5_000);
     assert_eq!(world.servers[&1].standing(), Standing::Observing);
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
@@ -913,7 +933,7 @@ fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     assert_ne!(world.standings()[1], Standing::Leading, "nobody can lead without its vote");
     let last = server.core().log_end();
     world.logs.get_mut(&1).unwrap().1 = u64::MAX / 2;
-    world.events.push_back((1, Event::LogDurable(last)));
+    world.events.push_back((1, Event::durable(last)));
     world.run(70_000);
     assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
 }

@@ -10,6 +10,7 @@ use crate::replica::core::{ClientRequest, Core, Launch, clients};
 use crate::replica::event::Event;
 use crate::replica::message::ConnectionId;
 use crate::replica::primary::{self, Endings, Primary};
+use crate::storage::core::Report;
 use crate::time::Instant;
 use crate::wire::session_key::KeyUse;
 use crate::zab::KeyPlan;
@@ -27,8 +28,8 @@ impl Standalone {
     /// Handles a report of the log. Other events concern only ensemble members.
     pub(crate) fn handle(&mut self, core: &mut Core, event: Event) {
         match event {
-            Event::LogDurable(through) => self.handle_durable(core, through),
-            Event::LogRoom { admit_through, full } => self.handle_room(core, admit_through, full),
+            Event::Log(Report::Durable { through, .. }) => self.handle_durable(core, through),
+            Event::Log(Report::Room { admit_through, full }) => self.handle_room(core, admit_through, full),
             _ => {}
         }
     }

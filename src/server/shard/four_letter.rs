@@ -1,0 +1,479 @@
+//! Four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which collects a
+//! part from every shard.
+//!
+//! Output that is long or needs file access is built on a helper thread, so that it does not delay the shard's clients.
+//! Requests that arrive meanwhile share the next run: see [`super::askers`].
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use crate::admin::figures::{Counter, Figures};
+use crate::admin::keyed::{self, Keyed};
+use crate::admin::status::{
+    ConnectionSession, ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, MonitorStatus,
+    ResponseBytes, ServerStatus, SessionStatus, Status,
+};
+use crate::admin::{self, Word};
+use crate::ids::{ServerId, SessionId, Zxid};
+use crate::replica::message::{
+    Ask, ConnectionId, EnsembleReport, Gathered, Part, Question, ReplicaReport, ShardItem, Standing,
+};
+use crate::rt::executor::{spawn_local, yield_now};
+use crate::rt::{clock, limits, process};
+use crate::server::options::{About, ShardOptions};
+use crate::time::{Instant, WallTime};
+use crate::tree::Version;
+
+use super::connection::{Connection, Queued, Stage};
+use super::stats::ShardStats;
+use super::{Shard, SharedCounts, State, ToShardInbox, derived};
+
+/// A shard's part of an answer.
+#[derive(Debug)]
+struct ShardPart {
+    stats: ShardStats,
+    outstanding: u64,
+    watches: u64,
+    connections: Vec<ConnectionStatus>,
+    watched: Vec<(SessionId, Vec<Box<str>>)>,
+}
+
+/// The input for a command's output. It can move to another thread, because reading files and listing all connections
+/// or watches is slow.
+struct Answer {
+    word: Word,
+    /// The data that the shard has locally.
+    status: Status,
+    version: Version,
+    /// When the server took its current role.
+    since: Instant,
+    /// The reports of the replica and all shards, if the command needs them.
+    gathered: Option<Arc<Gathered>>,
+    about: Arc<About>,
+    connections_rejected: u64,
+    handshakes: u64,
+}
+
+/// Whether the command's output must be built on a helper thread.
+fn takes_long(word: Word) -> bool {
+    let needs = admin::needs(word);
+    needs.memory || needs.dir_bytes || needs.monitor || needs.connections || needs.sessions || needs.watches
+}
+
+/// The data that a command needs from the replica and all shards.
+fn question(word: Word) -> Option<Question> {
+    match word {
+        Word::Ruok
+        | Word::Isro
+        | Word::Gtmk
+        | Word::Stmk
+        | Word::Envi
+        | Word::Conf
+        | Word::Dirs
+        | Word::TelnetClose => None,
+        Word::Srvr | Word::Mntr | Word::Hash => Some(Question::Stats),
+        Word::Stat | Word::Cons => Some(Question::Connections),
+        Word::Dump => Some(Question::Sessions),
+        Word::Wchs | Word::Wchc | Word::Wchp => Some(Question::Watches),
+        Word::Srst => Some(Question::ResetStats),
+        Word::Crst => Some(Question::ResetConnections),
+    }
+}
+
+impl Shard {
+    /// Sends the output to all its recipients. Yields after each, because the output may be long.
+    pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: String) {
+        let askers = self.state.borrow_mut().end_word(self, ticket);
+        let shard = self.clone();
+        spawn_local(async move {
+            for asker in askers {
+                shard.state.borrow_mut().say_to(asker, &text);
+                shard.clone().end_turn();
+                yield_now().await;
+            }
+        });
+    }
+}
+
+impl State {
+    /// Handles a four-letter command from the connection in `slot`.
+    pub(super) fn word(&mut self, shard: &Shard, slot: u32, word: Word, argument: &[u8]) {
+        self.stats.packets_received += 1;
+        if !shard.options.words.allows(word) {
+            self.say(slot, &admin::answer_not_allowed(word));
+            return;
+        }
+        if word == Word::Stmk
+            && let Ok(mask) = argument.try_into()
+        {
+            shard.shared.trace_mask.store(i64::from_be_bytes(mask), Ordering::Relaxed);
+        }
+        if let Some(text) = self.answer_at_once(shard, word) {
+            self.say(slot, &text);
+            return;
+        }
+        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        if !self.askers.add(word, connection.id) {
+            self.say(slot, "");
+            return;
+        }
+        connection.stage = Stage::Word;
+        self.begin_word(shard, word);
+    }
+
+    /// The command's output, if it needs neither the replica nor files.
+    fn answer_at_once(&self, shard: &Shard, word: Word) -> Option<String> {
+        let status = || self.status_of_one(shard, word);
+        match word {
+            Word::Envi => None,
+            _ if !self.serves(&shard.options) => Some(admin::answer_not_serving(word, &status())),
+            _ if question(word).is_none() && !takes_long(word) => Some(admin::answer(word, &status())),
+            _ => None,
+        }
+    }
+
+    /// Starts the next run of a command, if a connection is waiting and no run is in progress.
+    fn begin_word(&mut self, shard: &Shard, word: Word) {
+        let Some(ticket) = self.askers.begin(word) else { return };
+        // The server may have stopped serving while these connections waited.
+        if let Some(text) = self.answer_at_once(shard, word) {
+            self.say_to_all(shard, ticket, &text);
+            return;
+        }
+        match question(word) {
+            Some(question) => self.outgoing.items.push(ShardItem::Ask(Ask { shard: shard.number, ticket, question })),
+            None => self.answer_word(shard, ticket, None),
+        }
+    }
+
+    /// Completes a run and returns its recipients. Starts the next run for requests that arrived meanwhile.
+    fn end_word(&mut self, shard: &Shard, ticket: u32) -> Vec<ConnectionId> {
+        let Some((word, askers)) = self.askers.end(ticket) else { return Vec::new() };
+        self.begin_word(shard, word);
+        askers
+    }
+
+    /// Sends a short output to all its recipients.
+    fn say_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
+        self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
+    }
+
+    /// This shard's part of an answer.
+    pub(super) fn part(&mut self, options: &ShardOptions, question: Question) -> Part {
+        match question {
+            Question::ResetStats => self.stats = ShardStats::default(),
+            Question::ResetConnections => {
+                self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
+            }
+            Question::Stats | Question::Connections | Question::Sessions | Question::Watches => {}
+        }
+        let (now, wall) = (clock::now(), clock::wall());
+        let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
+        let with_connections = matches!(question, Question::Connections | Question::Sessions);
+        let connections = if with_connections {
+            self.connections
+                .iter()
+                .map(|(_, connection)| connection_status(connection, options.sessionless_timeout, wall_of))
+                .collect()
+        } else {
+            Vec::new()
+        };
+        let mut watched = Vec::new();
+        if question == Question::Watches {
+            for (watcher, paths) in self.watches.by_watcher() {
+                if let Some(connection) = self.connections.get_mut(watcher.0) {
+                    watched.push((connection.session, paths.into_iter().map(Box::from).collect()));
+                }
+            }
+        }
+        Part(Arc::new(ShardPart {
+            stats: self.stats.clone(),
+            outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
+            watches: self.watches.len() as u64,
+            connections,
+            watched,
+        }))
+    }
+
+    /// Builds a command's output once all data is gathered.
+    pub(super) fn answer_word(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
+        let Some(word) = self.askers.word(ticket) else { return };
+        let answer = Answer {
+            word,
+            status: self.status_of_one(shard, word),
+            version: self.version.clone(),
+            since: self.since,
+            gathered,
+            about: shard.options.about.clone(),
+            connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
+            handshakes: shard.shared.handshakes.load(Ordering::Relaxed),
+        };
+        if !takes_long(word) {
+            self.say_to_all(shard, ticket, &answer.write());
+            return;
+        }
+        let inbox = self.inbox.clone();
+        let started = limits::spawn_thread("zoo-words", None, move || {
+            // The send fails only if the shard has stopped.
+            let _ = inbox.send_blocking(ToShardInbox::Text(ticket, answer.write()));
+        });
+        if let Err(error) = started {
+            tracing::warn!(
+                target: "client",
+                %error, word = word.name(), "could not start a thread for a four-letter command, closing connection"
+            );
+            self.say_to_all(shard, ticket, "");
+        }
+    }
+
+    /// The part of the server's status that this shard has locally.
+    fn status_of_one(&self, shard: &Shard, word: Word) -> Status {
+        let (about, shared) = (&shard.options.about, &shard.shared);
+        let mut status = Status {
+            server: ServerStatus {
+                mode: mode(self.standing),
+                client_port: match shared.client_port.load(Ordering::Relaxed) {
+                    0 => about.client_port,
+                    moved => moved,
+                },
+                connections: shared.connections(),
+                zxid: self.version.zxid(),
+                node_count: self.version.node_count() as u64,
+                ..ServerStatus::default()
+            },
+            about: told(about, shared),
+            trace_mask: shared.trace_mask.load(Ordering::Relaxed),
+            ..Status::default()
+        };
+        if admin::needs(word).monitor {
+            status.monitor = MonitorStatus {
+                ephemerals: self.version.ephemeral_count() as u64,
+                approximate_data_bytes: self.version.approximate_data_size(),
+                uptime_ms: clock::now().since(about.started).as_millis() as u64,
+                open_files_max: limits::open_files().ok().map(|limit| limit.soft),
+                ..MonitorStatus::default()
+            };
+        }
+        status
+    }
+
+    /// Sends `text`, then closes the connection.
+    fn say(&mut self, slot: u32, text: &str) {
+        if let Some(connection) = self.connections.get_mut(slot) {
+            connection.out.extend_from_slice(text.as_bytes());
+            connection.stage = Stage::Ending;
+            connection.wake_reader();
+            Self::mark_dirty(connection, &mut self.dirty);
+        }
+    }
+
+    /// Like `say`, if the connection still exists.
+    fn say_to(&mut self, id: ConnectionId, text: &str) {
+        if self.connection(id).is_some() {
+            self.say(id.slot, text);
+        }
+    }
+}
+
+impl Answer {
+    /// Builds the output. May block on file access.
+    fn write(mut self) -> String {
+        self.read_files();
+        if let Some(gathered) = self.gathered.take() {
+            self.add(&gathered);
+        }
+        admin::answer(self.word, &self.status)
+    }
+
+    /// Reads the values that come from the file system.
+    fn read_files(&mut self) {
+        let needs = admin::needs(self.word);
+        let memory = |(resident, most): (u64, u64)| MemoryStatus {
+            free_mb: most.saturating_sub(resident) >> 20,
+            max_mb: most >> 20,
+            total_mb: resident >> 20,
+        };
+        if needs.memory {
+            self.status.memory = process::memory().map(memory);
+        }
+        if needs.dir_bytes {
+            self.status.data_dir_bytes = process::folder_bytes(&self.about.data_folder);
+            self.status.log_dir_bytes = process::folder_bytes(&self.about.log_folder);
+        }
+        if needs.monitor {
+            self.status.monitor.open_files = process::open_files();
+        }
+    }
+
+    /// Merges the reports of the replica and all shards.
+    fn add(&mut self, gathered: &Gathered) {
+        let (word, status) = (self.word, &mut self.status);
+        let mut stats = ShardStats::default();
+        for part in &gathered.parts {
+            if let Some(figures) = part.0.downcast_ref::<Figures>() {
+                if word == Word::Mntr {
+                    stats.figures.merge(figures);
+                }
+                continue;
+            }
+            if let Some(keyed) = part.0.downcast_ref::<Keyed>() {
+                if word == Word::Mntr {
+                    status.monitor.keyed.clone_from(keyed);
+                }
+                continue;
+            }
+            let part = part.0.downcast_ref::<ShardPart>().expect("a part is a shard's, or the replica's figures");
+            if word == Word::Mntr {
+                stats.figures.merge(&part.stats.figures);
+                stats.reads.merge(&part.stats.reads);
+            }
+            stats.operations.merge(&part.stats.operations);
+            stats.stages.merge(&part.stats.stages);
+            stats.packets_received += part.stats.packets_received;
+            stats.packets_sent += part.stats.packets_sent;
+            stats.auth_failed += part.stats.auth_failed;
+            stats.response_bytes = ResponseBytes::merge(stats.response_bytes, part.stats.response_bytes);
+            status.server.outstanding += part.outstanding;
+            status.monitor.watches += part.watches;
+            status.connections.extend(part.connections.iter().cloned());
+            for (session, paths) in &part.watched {
+                let paths = paths.iter().map(|path| path.to_string());
+                status.watches.entry(*session).or_default().extend(paths);
+            }
+        }
+        status.server.latency = stats.operations.tally();
+        status.server.packets_received = stats.packets_received;
+        status.server.packets_sent = stats.packets_sent;
+        stats.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
+        if word == Word::Mntr {
+            stats.stages.merge(&gathered.replica.stages);
+            stats.figures.merge(&derived::figures(&stats, &gathered.replica));
+            stats.figures.add(Counter::TlsHandshakes, self.handshakes);
+            status.monitor.keyed.reads = stats.reads.bytes;
+            status.monitor.keyed.quota_errors = gathered.replica.quota_errors.clone();
+            status.monitor.keyed.quotas = keyed::quotas(&self.version);
+            (status.monitor.operations, status.monitor.stages) = (stats.operations, stats.stages);
+        }
+        status.monitor.figures = stats.figures;
+        status.monitor.response_bytes = stats.response_bytes;
+        status.monitor.auth_failed = stats.auth_failed;
+        status.monitor.global_sessions = gathered.replica.session_count;
+        status.digests = gathered.replica.digests.clone();
+        // The role may have changed since. Use the reported one, so that the output is consistent.
+        if let Some(ensemble) = &gathered.replica.ensemble {
+            status.server.mode = mode(ensemble.standing);
+            if ensemble.standing == Standing::Leading {
+                // Before its first transaction, a leader reports the start of its epoch, as in Apache.
+                status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
+            }
+            status.ensemble = Some(ensemble_status(ensemble, &gathered.replica, self.since));
+        }
+        if word == Word::Dump {
+            self.status.sessions = self.session_status(gathered);
+        }
+    }
+
+    fn session_status(&self, gathered: &Gathered) -> SessionStatus {
+        let wall = clock::wall();
+        let mut status = SessionStatus::default();
+        for session in &gathered.replica.sessions {
+            let at = WallTime(wall.0 + session.expires_in_ms as i64);
+            status.expiring.entry(at).or_default().insert(session.session);
+        }
+        for session in self.version.ephemeral_sessions() {
+            let paths = self.version.ephemerals(session).map(str::to_owned).collect();
+            status.ephemerals.insert(session, paths);
+        }
+        status
+    }
+}
+
+fn mode(standing: Standing) -> Mode {
+    match standing {
+        Standing::Standalone => Mode::Standalone,
+        Standing::Leading => Mode::Leader,
+        Standing::Following => Mode::Follower,
+        Standing::Observing => Mode::Observer,
+        // A looking server answers no command that reports the mode.
+        Standing::ReadOnly | Standing::Looking => Mode::ReadOnly,
+    }
+}
+
+/// The server's static information, updated with any reconfiguration.
+fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
+    let mut told = about.told.clone();
+    let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    if let (Some(member), Some(configuration)) = (&mut told.conf.member, configuration) {
+        member.membership = configuration.to_text();
+        if let Some(own) = configuration.members.get(&ServerId(told.conf.server_id)) {
+            member.is_observer = !own.is_participant();
+            if let Some(address) = own.addresses.first() {
+                (member.quorum_port, member.election_port) = (address.quorum.port, address.election.port);
+            }
+        }
+    }
+    told
+}
+
+fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: Instant) -> EnsembleStatus {
+    let synced = |is_observer: bool| {
+        ensemble.learners.iter().filter(|learner| learner.is_synced && learner.is_observer == is_observer).count()
+            as u64
+    };
+    let leader = (ensemble.standing == Standing::Leading).then(|| LeaderStatus {
+        learners: ensemble.learners.len() as u64,
+        synced_followers: synced(false),
+        synced_observers: synced(true),
+        pending_syncs: ensemble.pending_syncs,
+        uptime_ms: clock::now().since(since).as_millis() as u64,
+        proposal_size: Some(replica.proposal_size).filter(|sizes| *sizes != [0; 3]),
+    });
+    EnsembleStatus {
+        quorum_size: ensemble.voters,
+        observer_master: ensemble.leader.filter(|_| ensemble.standing == Standing::Observing).map(|leader| leader.0),
+        elections: ensemble.elections,
+        commits: ensemble.commits.saturating_sub(replica.reconfigurations),
+        global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
+        leader,
+        lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),
+    }
+}
+
+fn connection_status(
+    connection: &Connection,
+    sessionless_timeout: Duration,
+    wall_of: impl Fn(Instant) -> WallTime,
+) -> ConnectionStatus {
+    let stats = &connection.stats;
+    let session = (connection.session != SessionId::NONE).then(|| ConnectionSession {
+        id: connection.session,
+        last_op: stats.last_op,
+        established: connection.since,
+        timeout_ms: connection.timeout_ms.unsigned_abs(),
+        last_cxid: (stats.last_xid >= 0 && stats.answered > 0).then_some(stats.last_xid),
+        last_zxid: stats.last_zxid,
+        last_response_ms: stats.last_answer.unwrap_or_default().as_millis(),
+        last_latency_us: stats.latency_last_us,
+        latency: stats.latency,
+    });
+    let timeout = match connection.session {
+        SessionId::NONE => sessionless_timeout,
+        _ => Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs())),
+    };
+    ConnectionStatus {
+        peer: connection.peer,
+        reading: !connection.is_paused(),
+        writing: connection.is_writing,
+        queued: connection
+            .queue()
+            .iter()
+            .filter(|queued| matches!(queued, Queued::Write { .. } | Queued::Read { .. }))
+            .count() as u64,
+        received: stats.received,
+        sent: stats.sent,
+        expires: Some(wall_of(connection.heard + timeout)),
+        session,
+    }
+}

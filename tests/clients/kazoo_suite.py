@@ -1,0 +1,308 @@
+"""Runs kazoo's own test suite (from its source distribution on PyPI) against our server and compares with what passes against
+Debian's Apache ZooKeeper.
+
+    tests/py clients.kazoo_suite                      against ours, one server; fails if a test fails that passes with Apache
+    tests/py clients.kazoo_suite --server apache      the same against Debian's, to see whether the suite itself is well
+    tests/py clients.kazoo_suite --cluster 3          three servers
+    tests/py clients.kazoo_suite --server apache --record    writes kazoo_baseline_<cluster>.txt anew
+    tests/py clients.kazoo_suite --select 'test_lock or test_party'
+
+kazoo's harness starts `java ... QuorumPeerMain zoo.cfg`. A `java` of our own, first in PATH, starts the server that is to be
+tested in its place. The suite is split over two processes, each with its own server; a test that fails is tried again alone,
+and passes if it passes then: many of them race with timers of their own (see FLAKY in the output).
+
+The tests that cannot pass yet, each with its reason, are in kazoo_not_yet.txt; they run with --not-yet, and one of them that
+passes is told of.
+"""
+
+import argparse
+import contextlib
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+import xml.etree.ElementTree as ElementTree
+
+from tests import ROOT
+from tests.lib.servers import free_port
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+KAZOO = "2.11.0"
+# What the suite imports. pyOpenSSL: the last before X509.add_extensions went, which kazoo's harness calls.
+PACKAGES = ["pytest==9.2.0", "pytest-timeout==2.4.0", "pyjks==20.0.0", "pyOpenSSL==24.2.1", "objgraph==3.7.0",
+            "gevent==26.9.0", "eventlet==0.41.3", "pure-sasl==0.6.2"]
+ENVIRONMENT = os.path.join(ROOT, os.environ.get("ZOO_TEST_ENV", "target/test-env"))
+SUITE = os.path.join(ROOT, "target", "kazoo-suite")
+# Debian's zookeeper.jar names only a part of the Netty jars that its Netty server needs.
+APACHE_CLASS_PATH = ":".join(["/usr/share/java/zookeeper.jar"] + [
+    f"/usr/share/java/netty-{part}.jar" for part in
+    ("buffer", "codec", "common", "handler", "resolver", "transport", "transport-native-epoll",
+     "transport-native-unix-common")])
+# The files in two halves of about the same time.
+HALVES = [["test_client", "test_watchers", "test_gevent_handler", "test_connection", "test_queue", "test_party", "test_sasl",
+           "test_counter", "test_build"],
+          ["test_eventlet_handler", "test_partitioner", "test_lock", "test_selectors_select", "test_cache", "test_barrier",
+           "test_lease", "test_election", "test_interrupt", "test_exceptions", "test_hosts", "test_paths", "test_retry",
+           "test_security", "test_threading_handler", "test_utils"]]
+TEST_SECONDS_MAX = 60
+SUITE_SECONDS_MAX = 900
+TRIES_MAX = 3
+# More failures than this are no accident of timing: they are not tried again.
+RETRIED_MAX = 25
+
+SHIM = """#!/usr/bin/env bash
+# What kazoo's harness takes for java: starts our server with the zoo.cfg at the end of the line. The system properties, its flags
+# for the Java machine, are handed on as an operator of Apache's server would.
+set -euo pipefail
+flags=()
+for word in "$@"; do
+    case "$word" in -D*) flags+=("$word") ;; esac
+done
+SERVER_JVMFLAGS="${flags[*]}" exec "$ZOO_SERVER" run "${@: -1}"
+"""
+
+
+def main():
+    options = arguments()
+    python = prepare()
+    begin = time.monotonic()
+    folder = tempfile.mkdtemp(prefix="zoo-kazoo-")
+    try:
+        results = run_suite(python, folder, options)
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+    seconds = time.monotonic() - begin
+    if options.record:
+        return record(options, results)
+    return judge(options, results, seconds)
+
+
+def arguments():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--server", choices=["zoo", "apache"], default="zoo")
+    parser.add_argument("--cluster", type=int, choices=[1, 3], default=1)
+    parser.add_argument("--select", help="only these tests (as pytest's -k)")
+    parser.add_argument("--record", action="store_true", help="write the baseline from this run")
+    parser.add_argument("--not-yet", action="store_true", help="run those of kazoo_not_yet.txt too")
+    parser.add_argument("--keep-log", help="a folder for the whole output of pytest")
+    options = parser.parse_args()
+    assert not (options.record and (options.select or options.server != "apache")), "a baseline is all of Apache's"
+    return options
+
+
+def prepare():
+    """The packages and the sources that the suite needs; quick when they are there. Returns the python to use."""
+    python = os.path.join(ENVIRONMENT, "bin", "python")
+    names = [package.split("==")[0] for package in PACKAGES]
+    check = ("import importlib.metadata as m, sys; "
+             f"sys.exit(any(m.version(n) != v for n, v in {[tuple(p.split('==')) for p in PACKAGES]!r}))")
+    pip = [python, "-m", "pip", "--quiet", "--disable-pip-version-check"]
+    if subprocess.run([python, "-c", check], capture_output=True).returncode != 0:
+        print(f"installing {', '.join(names)}")
+        subprocess.run([*pip, "install", *PACKAGES], check=True)
+    if not os.path.isdir(os.path.join(SUITE, f"kazoo-{KAZOO}", "kazoo", "tests")):
+        os.makedirs(SUITE, exist_ok=True)
+        subprocess.run([*pip, "download", "--no-binary", ":all:", "--no-deps", "-d", SUITE, f"kazoo=={KAZOO}"], check=True)
+        with tarfile.open(os.path.join(SUITE, f"kazoo-{KAZOO}.tar.gz")) as archive:
+            archive.extractall(SUITE, filter="data")
+    return python
+
+
+def run_suite(python, folder, options):
+    """Test id to (outcome, message)."""
+    sources = os.path.join(SUITE, f"kazoo-{KAZOO}", "kazoo", "tests")
+    known = {name for half in HALVES for name in half}
+    present = {name[:-3] for name in os.listdir(sources) if name.startswith("test_") and name.endswith(".py")}
+    assert known == present, f"the suite has other files than expected: {known ^ present}"
+    runs = [start(python, folder, options, [os.path.join(sources, f"{name}.py") for name in half], f"half{number}")
+            for number, half in enumerate(HALVES)]
+    results = {}
+    for run in runs:
+        results.update(finish(run, options))
+    # A test that times out takes the process with it: its other tests are missing, not failed.
+    again = [test for test, (outcome, _) in results.items() if outcome == "failed"]
+    retried = again if not options.record and len(again) <= RETRIED_MAX else []
+    expected = expected_tests(options)
+    again = [test for test in retried if expected.get(test) == "passed"]
+    for attempt in range(1, TRIES_MAX):
+        if not again:
+            break
+        run = start(python, folder, options, [node_id(sources, test) for test in again], f"again{attempt}", select=False)
+        second = finish(run, options)
+        for test in again:
+            if second.get(test, ("missing", ""))[0] == "passed":
+                print(f"FLAKY {test}: {results[test][1]}")
+                results[test] = ("passed", "")
+        again = [test for test in again if results[test][0] != "passed"]
+    return results
+
+
+def start(python, folder, options, targets, name, select=True):
+    environment = dict(os.environ)
+    shims = os.path.join(folder, "bin")
+    if options.server == "zoo":
+        os.makedirs(shims, exist_ok=True)
+        shim = os.path.join(shims, "java")
+        with open(shim, "w") as file:
+            file.write(SHIM)
+        os.chmod(shim, 0o755)
+        environment["PATH"] = shims + ":" + environment["PATH"]
+        environment.setdefault("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
+        assert os.access(environment["ZOO_SERVER"], os.X_OK), f"no server at {environment['ZOO_SERVER']}: build it first"
+    temporary = os.path.join(folder, f"{name}-tmp")
+    os.makedirs(temporary, exist_ok=True)
+    environment.update({
+        "ZOOKEEPER_CLASSPATH": APACHE_CLASS_PATH,
+        "ZOOKEEPER_VERSION": "3.8.0",
+        "ZOOKEEPER_CLUSTER_SIZE": str(options.cluster),
+        "ZOOKEEPER_PORT_OFFSET": str(free_ports(options.cluster)),
+        "TMPDIR": temporary,
+        "PYTHONDONTWRITEBYTECODE": "1",
+        "JAVA_TOOL_OPTIONS": "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1",
+    })
+    # Else the suite waits for CI's sake.
+    environment.pop("CI", None)
+    report = os.path.join(folder, f"{name}.xml")
+    log_folder = options.keep_log or folder
+    os.makedirs(log_folder, exist_ok=True)
+    log = open(os.path.join(log_folder, f"{name}.log"), "wb")
+    command = [python, "-W", "ignore", "-m", "pytest", "-p", "no:cacheprovider", "-v", "-o", "log_cli=false", "--color=no",
+               f"--timeout={TEST_SECONDS_MAX}", f"--junitxml={report}", *targets]
+    if options.select and select:
+        command += ["-k", options.select]
+    if not options.not_yet:
+        # They would wait for their timeouts.
+        for test in not_yet(options):
+            command += ["--deselect", node_id(os.path.join("kazoo", "tests"), test)]
+    process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                               cwd=os.path.join(SUITE, f"kazoo-{KAZOO}"), start_new_session=True)
+    return process, report, log.name
+
+
+def free_ports(cluster):
+    """An offset with free ports behind it: kazoo takes five for each server, ten apart."""
+    while True:
+        offset = free_port() // 100 * 100
+        taken = [number for number in range(offset, offset + 10 * cluster) if not is_free(number)]
+        if not taken and offset > 20000:
+            return offset + random.randrange(0, 5) * 10 if cluster == 1 else offset
+
+
+def is_free(port):
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
+def finish(run, options):
+    process, report, log = run
+    try:
+        process.wait(SUITE_SECONDS_MAX)
+    except subprocess.TimeoutExpired:
+        print(f"pytest did not end within {SUITE_SECONDS_MAX} s")
+    # Also the servers that it may have left.
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+    results = {}
+    if os.path.exists(report):
+        for case in ElementTree.parse(report).iter("testcase"):
+            test = f"{case.get('classname').removeprefix('kazoo.tests.')}::{case.get('name')}"
+            outcome, message = "passed", ""
+            for kind, word in (("failure", "failed"), ("error", "failed"), ("skipped", "skipped")):
+                found = case.find(kind)
+                if found is not None:
+                    outcome = word
+                    message = (found.get("message") or "").replace("\n", " ")[:160]
+            if results.get(test, ("", ""))[0] != "failed":
+                results[test] = (outcome, message)
+    if process.returncode not in (0, 1, 5):
+        with open(log, "rb") as file:
+            tail = file.read()[-3000:].decode(errors="replace")
+        print(f"pytest ended with {process.returncode}:\n{tail}")
+    return results
+
+
+def node_id(sources, test):
+    place, name = test.split("::")
+    file, _, group = place.partition(".")
+    return os.path.join(sources, f"{file}.py") + "::" + "::".join(filter(None, [group, name]))
+
+
+def baseline_file(options):
+    return os.path.join(HERE, f"kazoo_baseline_{options.cluster}.txt")
+
+
+def expected_tests(options):
+    """Test id to the outcome with Debian's server."""
+    if not os.path.exists(baseline_file(options)):
+        return {}
+    return {words[1]: words[0] for words in read_list(baseline_file(options))}
+
+
+def not_yet(options):
+    """The tests that cannot pass with ours yet."""
+    if options.server != "zoo":
+        return []
+    return [words[0] for words in read_list(os.path.join(HERE, "kazoo_not_yet.txt"))]
+
+
+def read_list(file):
+    with open(file) as lines:
+        return [line.split("#")[0].split() for line in lines if line.split("#")[0].strip()]
+
+
+def record(options, results):
+    with open(baseline_file(options), "w") as file:
+        file.write(f"# kazoo {KAZOO}'s own tests with {options.cluster} server(s) of Debian's zookeeper package.\n"
+                   f"# Written by: tests/py clients.kazoo_suite --server apache --cluster {options.cluster} --record\n")
+        if options.cluster == 1:
+            file.write("# Those that fail need an ensemble (a second host, reconfig, read-only mode): see kazoo_baseline_3.txt.\n")
+        for test, (outcome, message) in sorted(results.items()):
+            reason = "" if outcome == "passed" else f"  # {message.encode('ascii', 'replace').decode()}"
+            file.write(f"{outcome} {test}{reason}\n")
+    print(f"wrote {baseline_file(options)}")
+    return 0
+
+
+def judge(options, results, seconds):
+    expected = expected_tests(options)
+    allowed = not_yet(options)
+    worse = [test for test, outcome in sorted(expected.items())
+             if outcome == "passed" and test not in allowed and test not in skipped_by(options, results)
+             and results.get(test, ("missing", ""))[0] != "passed"]
+    for test in worse:
+        outcome, message = results.get(test, ("missing: the process did not get to it", ""))
+        print(f"WORSE {test}: {outcome} {message}")
+    for test in sorted(allowed):
+        if results.get(test, ("", ""))[0] == "passed":
+            print(f"NOTE {test} passes now: take it off kazoo_not_yet.txt")
+    for test, (outcome, message) in sorted(results.items()):
+        if outcome == "failed" and test not in worse:
+            why = "not yet" if test in allowed else f"{expected.get(test, 'unknown')} with Apache too"
+            print(f"as expected: {test} fails ({why}): {message}")
+    count = {outcome: sum(1 for found, _ in results.values() if found == outcome) for outcome in ("passed", "failed", "skipped")}
+    apache = sum(1 for outcome in expected.values() if outcome == "passed")
+    print(f"FIGURE kazoo's own suite, {options.cluster} server(s), {options.server}: {count['passed']} passed, "
+          f"{count['failed']} failed, {count['skipped']} skipped in {seconds:.0f} s; Apache passes {apache}; "
+          f"worse than Apache: {len(worse)}, not yet: {len(allowed)}")
+    return 1 if worse or not results else 0
+
+
+def skipped_by(options, results):
+    """With --select, what was not selected is nobody's failure."""
+    return () if not options.select else {test for test in expected_tests(options) if test not in results}
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,158 @@
+"""Servers close the connection that a session has left, and all connections of a session that has ended, on any two servers.
+
+If two clients both believe that they have a session, both believe that they hold its locks. For every ordered pair of servers, the same one
+included, a session is opened on the first and taken over on the second. Then
+
+- move: the first connection gets no answer any more;
+- close: the second ends the session, and the first is closed; or the first does, and the second is closed;
+- expire: the second falls silent, the first goes on pinging, and the session expires all the same.
+
+Apache's followers do not close a connection that the session has left, and its leader counts their pings: where one of them is
+concerned, only the end of the session has to arrive.
+
+    tests/py ensemble.handles [zoo,zoo,zoo ...]        the kinds of the servers; the last of four observes
+"""
+
+import itertools
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.lib.client import Client, Gone
+from tests.lib.ensemble import Ensemble
+from tests.lib.frames import Op
+from tests.lib.servers import Server
+
+SESSION_MS = 2000
+LIVES_MS = 20_000
+# How long a busy machine may take for what needs no timeout.
+PATIENCE_SECONDS = 8.0
+# Pairs that are looked at together: most of the time they wait for sessions to expire.
+TOGETHER = 4
+
+
+def until(condition, seconds=PATIENCE_SECONDS):
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.05)  # the polling interval of a bounded wait
+    return True
+
+
+def is_answered(client):
+    try:
+        client.ping()
+        client.exists("/")
+        return True
+    except Gone:
+        return False
+
+
+class Pair:
+    """A session whose client was on `first` and is on `second`, and an ephemeral of its own."""
+
+    numbers = itertools.count()
+
+    def __init__(self, first, second, timeout_ms=LIVES_MS):
+        self.path = f"/lock-{next(Pair.numbers)}"
+        self.older = Client(first.host, first.port, timeout_ms=timeout_ms, answer_seconds=PATIENCE_SECONDS)
+        self.older.create(self.path, flags=1)
+        self.newer = None
+        assert until(lambda: self.take_over(second)), f"{second.name} does not take the session"
+
+    def take_over(self, server):
+        try:
+            self.newer = Client(server.host, server.port, answer_seconds=PATIENCE_SECONDS, **self.older.ticket())
+        except Gone:
+            pass  # it had not yet heard of the transaction that the client has seen
+        return self.newer
+
+    def is_over(self, watcher):
+        watcher.sync()
+        return watcher.exists(self.path) is None
+
+    def drop(self):
+        for client in (self.older, self.newer):
+            client.drop()
+
+
+def end(client):
+    client.push(Op.CLOSE_SESSION)
+
+
+def check(first, second, watcher, ours):
+    """What is wrong, in words. `ours`: the first server and the leader are ours."""
+    wrong = []
+    pair = Pair(first, second)
+    if ours and not until(lambda: not is_answered(pair.older)):
+        wrong.append("the connection that the session has left is answered")
+    if not is_answered(pair.newer):
+        wrong.append("the session's own connection is closed")
+    pair.drop()
+
+    pair = Pair(first, second)
+    end(pair.newer)
+    if not until(lambda: pair.is_over(watcher)) or not until(lambda: not is_answered(pair.older)):
+        wrong.append("closed by the newer connection, and the older one is answered")
+    pair.drop()
+
+    pair = Pair(first, second)
+    try:
+        end(pair.older)
+        if until(lambda: pair.is_over(watcher), 2.0) and not until(lambda: not is_answered(pair.newer)):
+            wrong.append("closed by the older connection, and the newer one is answered")
+    except Gone:
+        pass  # it was closed before it could
+    pair.drop()
+
+    if ours:
+        pair = Pair(first, second, SESSION_MS)
+
+        def expires():
+            is_answered(pair.older)
+            return pair.is_over(watcher)
+        if not until(expires, 4 * SESSION_MS / 1000 + PATIENCE_SECONDS):
+            wrong.append("the connection that the session has left keeps it alive")
+        if is_answered(pair.older) or is_answered(pair.newer):
+            wrong.append("a connection is answered after its session has expired")
+        pair.drop()
+    return wrong
+
+
+def judge(servers, leader, name):
+    """All pairs of these servers."""
+    def wrong_with(pair):
+        first, second = pair
+        watcher = Client(leader.host, leader.port, timeout_ms=60_000, answer_seconds=PATIENCE_SECONDS)
+        wrong = check(first, second, watcher, "zoo" == first.kind == leader.kind)
+        watcher.end()
+        return wrong
+
+    pairs = list(itertools.product(servers, repeat=2))
+    with ThreadPoolExecutor(TOGETHER) as pool:
+        failures = [(pair, wrong) for pair, wrong in zip(pairs, pool.map(wrong_with, pairs)) if wrong]
+    for (first, second), wrong in failures:
+        print(f"{name}: from {first.name} to {second.name}: {'; '.join(wrong)}", flush=True)
+    print(f"TABLE handles {name}: {len(pairs)} pairs, {len(failures)} wrong", flush=True)
+    return len(failures)
+
+
+def main():
+    failures = 0
+    if len(sys.argv) == 1:
+        with Server("zoo", {"tickTime": 500, "minSessionTimeout": 1000, "zoo.shards": 3, "maxClientCnxns": 0}) as server:
+            # Connections go to the shards in turn.
+            failures += judge([server] * 3, server, "standalone, 3 shards")
+    for kinds in sys.argv[1:] or ["zoo,zoo,zoo,zoo", "zoo,apache,zoo"]:
+        kinds = kinds.split(",")
+        with Ensemble(kinds, observers={4} if len(kinds) == 4 else ()) as ensemble:
+            ensemble.start()
+            members = [ensemble[identity] for identity in range(1, len(kinds) + 1)]
+            leader = ensemble[ensemble.leader()]
+            failures += judge(members, leader, f"{','.join(kinds)} led by {leader.kind}")
+    return failures > 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
