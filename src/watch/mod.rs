@@ -21,6 +21,8 @@ mod paths;
 mod watchers;
 mod words;
 
+use std::collections::BTreeMap;
+
 use self::paths::{PathSlot, Paths, Place};
 use self::words::Words;
 use crate::wire::watch_event::EventType;
@@ -175,6 +177,8 @@ pub struct WatchTable {
     recursive_watches: usize,
     /// The long path bytes of all watchers.
     long_bytes: usize,
+    /// The same by watcher, for the few that have any.
+    long_bytes_of: BTreeMap<Watcher, usize>,
     /// Scratch list of the watchers to notify. Empty between calls.
     hearing: Vec<u32>,
 }
@@ -186,10 +190,15 @@ struct Left {
     slots: Words,
     /// The number of slots actually watched.
     live: u32,
-    /// The long path bytes of those slots.
-    long_bytes: u32,
-    /// The bytes of their paths.
-    path_bytes: usize,
+    /// The sum of their [`path_units`]. It wraps at 128 GiB.
+    path_units: u32,
+}
+
+/// A watcher counts its paths in units of this many bytes, so that the count fits in 32 bits.
+const PATH_UNIT_BYTES: usize = 32;
+
+const fn path_units(path: &str) -> u32 {
+    (path.len() / PATH_UNIT_BYTES) as u32
 }
 
 /// The approximate memory of a watched path, without its text: the slot, the index entry and the allocator's overhead.
@@ -197,8 +206,6 @@ const PATH_OVERHEAD_BYTES: usize = 80;
 
 /// The memory of a watch: one word at its path and one at its watcher.
 const WATCH_BYTES: usize = 8;
-
-const _: () = assert!(LONG_BYTES_MAX <= u32::MAX as usize, "the count of a watcher has 32 bits");
 
 /// A watcher's list is swept when its length exceeds twice the live count plus this slack.
 const STALE_SLACK: usize = 8;
@@ -213,6 +220,7 @@ impl WatchTable {
             child_watches: 0,
             recursive_watches: 0,
             long_bytes: 0,
+            long_bytes_of: BTreeMap::new(),
             hearing: Vec::new(),
         }
     }
@@ -237,11 +245,10 @@ impl WatchTable {
             }
             let left = &mut self.left[index];
             left.live += 1;
-            left.path_bytes += path.len();
+            left.path_units = left.path_units.wrapping_add(path_units(path));
             left.slots.push(slot.0);
             if path.len() > SHORT_PATH_BYTES {
-                // Cannot overflow: the total is at most `LONG_BYTES_MAX`.
-                left.long_bytes += long_bytes(path) as u32;
+                *self.long_bytes_of.entry(watcher).or_default() += long_bytes(path);
                 self.long_bytes += long_bytes(path);
             }
             self.sweep_if_stale(watcher);
@@ -251,7 +258,7 @@ impl WatchTable {
 
     /// Whether a watcher may watch this long path, or does so already.
     fn has_room_for(&self, path: &str, watcher: Watcher) -> bool {
-        let held = self.left.get(watcher.0 as usize).map_or(0, |left| left.long_bytes as usize);
+        let held = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
         let has_room =
             held + long_bytes(path) <= LONG_BYTES_MAX && self.long_bytes + long_bytes(path) <= ALL_LONG_BYTES_MAX;
         has_room || self.contains(path, WatcherType::Any, watcher)
@@ -367,7 +374,9 @@ impl WatchTable {
     /// The approximate memory of one watcher's watches, as if no other watcher shared their paths.
     pub fn bytes_of(&self, watcher: Watcher) -> usize {
         let left = self.left.get(watcher.0 as usize);
-        left.map_or(0, |left| left.path_bytes + left.live as usize * (PATH_OVERHEAD_BYTES + WATCH_BYTES))
+        left.map_or(0, |left| {
+            left.path_units as usize * PATH_UNIT_BYTES + left.live as usize * (PATH_OVERHEAD_BYTES + WATCH_BYTES)
+        })
     }
 
     /// Whether there are no watches.
@@ -453,9 +462,10 @@ impl WatchTable {
         let path = self.paths.path(slot);
         let left = &mut self.left[watcher.0 as usize];
         left.live -= 1;
-        left.path_bytes -= path.len();
+        left.path_units = left.path_units.wrapping_sub(path_units(path));
         if path.len() > SHORT_PATH_BYTES {
-            left.long_bytes -= long_bytes(path) as u32;
+            let held = self.long_bytes_of.remove(&watcher).expect("it watches a long path") - long_bytes(path);
+            self.long_bytes_of.extend((held > 0).then_some((watcher, held)));
             self.long_bytes -= long_bytes(path);
         }
         if left.live == 0 {

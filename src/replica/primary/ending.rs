@@ -2,7 +2,7 @@
 //!
 //! One turn deletes at most as many ephemerals as one transaction may delete. The next turn starts when these transactions are published, so
 //! other requests run in between and the shards do not lag far behind. A session with more ephemerals waits in a queue for its next turn, so
-//! that it does not delay the others.
+//! that it does not delay the others. Close requests of smaller sessions share a budget of the same size, and join the queue beyond it.
 
 use super::endings::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -24,12 +24,17 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
     continue_endings(primary, core)
 }
 
-/// Queues a close request if it needs several transactions. Returns whether it was queued.
+/// Queues a close request if it needs several transactions, or if recent closes have deleted enough ephemerals. Returns
+/// whether it was queued.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();
     let is_long = pipeline.sessions().is_ending(session) || pipeline.is_long_end(session);
-    if !is_known || !is_long || !takes_steps(primary, core) {
+    if !is_known || !takes_steps(primary, core) {
+        return false;
+    }
+    let (ephemerals, step) = (pipeline.view().ephemeral_count_of(session), pipeline.options().ending_step);
+    if !is_long && primary.endings().spend(ephemerals, step, pipeline.zxid(), core.published().zxid()) {
         return false;
     }
     core.pipeline_mut().sessions_mut().set_closing(session);

@@ -25,6 +25,9 @@ pub(crate) struct Endings {
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
     /// The last transaction created to close a session.
     last: Zxid,
+    /// Ephemerals that close requests have deleted without waiting in line, in transactions after `spent_after`.
+    spent: usize,
+    spent_after: Zxid,
     /// Sessions that had timed out at this instant expire, unless they are touched before their turn.
     due: Instant,
     /// The log had no space for the last session tried. Retry when there is more space, or at the next tick.
@@ -49,6 +52,19 @@ impl Endings {
     /// session alive.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
+    }
+
+    /// Takes `ephemerals` from the `budget` of closes that skip the line. Returns false if too little is left. The
+    /// budget is renewed when its first close is published. `last` is the newest transaction.
+    pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
+        if self.spent == 0 || published > self.spent_after {
+            (self.spent, self.spent_after) = (ephemerals, last);
+        } else if ephemerals == 0 || self.spent + ephemerals <= budget {
+            self.spent += ephemerals;
+        } else {
+            return false;
+        }
+        true
     }
 
     /// Queues a close request.
@@ -119,5 +135,20 @@ impl Endings {
     /// Allows a retry, because the log may have more space.
     pub(crate) const fn retry(&mut self) {
         self.waits_for_room = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closes_share_a_budget_until_the_first_is_published() {
+        let mut endings = Endings::default();
+        let mut spend = |ephemerals, last, published| endings.spend(ephemerals, 1000, Zxid(last), Zxid(published));
+        assert!(spend(600, 5, 4) && spend(400, 6, 4));
+        assert!(!spend(1, 7, 5));
+        assert!(spend(0, 7, 5), "a session without ephemerals never waits");
+        assert!(spend(1000, 8, 6) && !spend(1, 9, 8));
     }
 }
