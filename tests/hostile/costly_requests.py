@@ -132,15 +132,15 @@ def quota_above_many_znodes(arena):
 
 @attack(Standalone)
 def quotas_on_deep_subtrees_in_turn(arena):
-    """One multi sets and removes quotas on two subtrees with paths of 32 KB, 20 times in turn: neither is counted again."""
+    """One multi sets and removes quotas on two subtrees with paths of 64 KB, 20 times in turn: neither is counted again."""
     client, operations = arena.client(), []
     for top in ("/deep-a", "/deep-b"):
-        levels = [top + ("/" + "x" * 500) * depth for depth in range(65)]
+        levels = [top + ("/" + "x" * 1000) * depth for depth in range(65)]
         client.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in (*levels, f"/zookeeper/quota{top}")])
         client.ask_all(Op.CREATE, [create_body(f"{levels[-1]}/{n}", b"", OPEN, 0) for n in range(260)])
         statistics = f"/zookeeper/quota{top}/zookeeper_stats"
         operations += [(Op.CREATE, create_body(statistics, b"", OPEN, 0)), (Op.DELETE, path_version(statistics, -1))]
-    arena.check_latency(lambda: client.ask(Op.MULTI, multi_body(operations * 20)))
+    arena.check_latency(lambda: check(client.ask(Op.MULTI, multi_body(operations * 20))[1] == OK, "the multi failed"))
 
 
 @attack(Standalone)
