@@ -1,9 +1,10 @@
 //! A coordination server for Linux that every Apache ZooKeeper client can use unchanged.
 //!
-//! The library has two entry points:
+//! The library has three entry points:
 //!
 //! - [`ZookeeperServer`] runs a server or an ensemble inside your process.
 //! - [`Storage`] is a durable tree of znodes without a network.
+//! - [`Client`] is a blocking client for any ZooKeeper server.
 //!
 //! ```
 //! use zoo_server::ZookeeperServer;
@@ -36,9 +37,10 @@
 //!
 //! | Layer | Modules | Responsibility |
 //! |---|---|---|
-//! | 7 | [`cli`] | Command line, shell, load generator and inspection tools |
-//! | 6 | [`config`] | Turns `zoo.cfg` and flags into the options of the other modules |
-//! | 5 | [`server`] | Shards, connections, log thread and embedding API |
+//! | 8 | [`cli`] | Command line, shell, load generator and inspection tools |
+//! | 7 | [`config`] | Turns `zoo.cfg` and flags into the options of the other modules |
+//! | 6 | [`server`] | Shards, connections, log thread and embedding API |
+//! | 5 | [`client`] | Blocking ZooKeeper client |
 //! | 4 | [`replica`], [`admin`], [`rt`], [`tls`] | The server's state machine; four-letter commands; runtime; TLS |
 //! | 3 | [`storage`], [`pipeline`], [`election`], [`zab`] | Log and snapshots; requests; leader election; replication |
 //! | 2 | [`tree`], [`session`], [`watch`], [`quorum`], [`latency`] | Znodes; sessions; watches; members; histograms |
@@ -47,6 +49,7 @@
 
 pub mod admin;
 pub mod cli;
+pub mod client;
 pub mod config;
 pub mod election;
 pub mod guide;
@@ -66,5 +69,6 @@ pub mod watch;
 pub mod wire;
 pub mod zab;
 
+pub use client::Client;
 pub use server::ZookeeperServer;
 pub use storage::Storage;

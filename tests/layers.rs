@@ -23,22 +23,23 @@ const LAYERS: &[(&str, u8)] = &[
     ("admin", 4),
     ("rt", 4),
     ("tls", 4),
-    ("server", 5),
-    ("config", 6),
-    ("cli", 7),
+    ("client", 5),
+    ("server", 6),
+    ("config", 7),
+    ("cli", 8),
 ];
 
 /// Names that only the listed modules may use, so that the simulator can replay the state machines from a seed.
 const CONFINED: &[(&str, &[&str])] = &[
     ("glommio::", &["rt"]),
     ("io_uring::", &["rt"]),
-    ("std::net::Tcp", &["rt", "cli"]),
+    ("std::net::Tcp", &["rt", "client", "cli"]),
     ("std::fs", &["rt", "cli", "config"]),
     // Recovery decodes on several threads and joins them in order: the outcome does not depend on their timing.
-    ("std::thread", &["rt", "server", "cli", "storage"]),
+    ("std::thread", &["rt", "client", "server", "cli", "storage"]),
     ("std::env", &["rt", "cli", "config", "main"]),
-    ("Instant::now", &["rt", "cli"]),
-    ("SystemTime", &["rt", "cli"]),
+    ("Instant::now", &["rt", "client", "cli"]),
+    ("SystemTime", &["rt", "client", "cli"]),
     ("HashMap::new", &["rt", "server", "cli"]),
     ("HashSet::new", &["rt", "server", "cli"]),
     ("RandomState", &["rt"]),

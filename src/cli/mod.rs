@@ -3,7 +3,6 @@
 mod advice;
 mod args;
 mod bench;
-pub mod client;
 mod client_tls;
 mod describe;
 mod folder;

@@ -11,6 +11,7 @@ use super::{Created, Done, Ensemble, Pipeline, Reopened, Request, Sink, prep};
 use crate::ids::SessionId;
 use crate::session::{Owner, SessionError};
 use crate::time::{Instant, WallTime};
+use crate::wire::create_mode::CreateMode;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::Reader;
 use crate::wire::multi::{MultiOp, decode_multi};
@@ -180,14 +181,15 @@ impl Pipeline {
                 // The leader rejects malformed requests.
                 let is_readable = prep::normalize_multi(&mut ops, true).is_some();
                 let is_ephemeral = |op: &MultiOp<'_>| match op {
-                    MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => prep::is_ephemeral(create.flags),
+                    MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => {
+                        create.mode().is_some_and(CreateMode::is_ephemeral)
+                    }
                     _ => false,
                 };
                 is_readable && ops.iter().any(is_ephemeral)
             }),
-            op => {
-                CreateRequest::decode(op, &mut Reader::new(body)).is_ok_and(|create| prep::is_ephemeral(create.flags))
-            }
+            op => CreateRequest::decode(op, &mut Reader::new(body))
+                .is_ok_and(|create| create.mode().is_some_and(CreateMode::is_ephemeral)),
         };
         match (creates_ephemeral, self.ensemble) {
             (false, _) => Upgrade::NotNeeded,

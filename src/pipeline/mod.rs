@@ -39,7 +39,7 @@ mod follow;
 mod lead;
 mod local;
 mod password;
-pub mod path;
+mod path;
 mod prep;
 pub mod quota;
 pub mod read;

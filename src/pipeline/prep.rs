@@ -18,48 +18,13 @@ use crate::ids::SessionId;
 use crate::tree::ephemeral_type::{OwnerKind, TTL_MAX_MS};
 use crate::tree::{AclEntry, AclId, View};
 use crate::wire::acl::{AclList, Id, Perms};
+use crate::wire::create_mode::CreateMode;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::multi::MultiOp;
 use crate::wire::op::OpCode;
+use crate::wire::path::is_valid as is_valid_path;
 use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest};
 use crate::wire::txn::{CreateKind, CreateTxn, Txn};
-
-/// Apache's `CreateMode`, decoded from the request flags.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct CreateMode {
-    kind: ModeKind,
-    is_sequential: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ModeKind {
-    Persistent,
-    Ephemeral,
-    Container,
-    Ttl,
-}
-
-impl CreateMode {
-    /// `CreateMode.fromFlag`.
-    const fn from_flags(flags: i32) -> Option<Self> {
-        let (kind, is_sequential) = match flags {
-            0 => (ModeKind::Persistent, false),
-            1 => (ModeKind::Ephemeral, false),
-            2 => (ModeKind::Persistent, true),
-            3 => (ModeKind::Ephemeral, true),
-            4 => (ModeKind::Container, false),
-            5 => (ModeKind::Ttl, false),
-            6 => (ModeKind::Ttl, true),
-            _ => return None,
-        };
-        Some(Self { kind, is_sequential })
-    }
-}
-
-/// Whether these flags create an ephemeral. False for invalid flags.
-pub(super) fn is_ephemeral(flags: i32) -> bool {
-    CreateMode::from_flags(flags).is_some_and(|mode| mode.kind == ModeKind::Ephemeral)
-}
 
 /// The results of the session checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -188,12 +153,12 @@ impl<'p> Prep<'p> {
 
     /// `create`, `create2`, `createContainer`, `createTTL`.
     pub(super) fn create<'a>(&mut self, op: OpCode, request: &CreateRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
-        let mode = CreateMode::from_flags(request.flags).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-        if mode.kind == ModeKind::Ttl {
+        let mode = request.mode().ok_or(ErrorCode::BAD_ARGUMENTS)?;
+        if let Some(ttl_ms) = mode.ttl_ms() {
             if !self.options.extended_types {
                 return Err(ErrorCode::UNIMPLEMENTED);
             }
-            if !(1..=TTL_MAX_MS).contains(&request.ttl_ms) {
+            if !(1..=TTL_MAX_MS).contains(&ttl_ms) {
                 return Err(ErrorCode::BAD_ARGUMENTS);
             }
         } else if request.ttl_ms >= 0 || op == OpCode::CREATE_TTL {
@@ -201,7 +166,7 @@ impl<'p> Prep<'p> {
             // server.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        if mode.kind == ModeKind::Ephemeral {
+        if mode.is_ephemeral() {
             self.session_state.global?;
         } else {
             self.session_state.any?;
@@ -211,12 +176,12 @@ impl<'p> Prep<'p> {
         let acl = self.fixup_acl(&request.acl)?;
         let parent = self.look(parent_path).ok_or(ErrorCode::NO_NODE)?;
         self.may(parent.acl, Perms::CREATE)?;
-        let path: Cow<'a, str> = if mode.is_sequential {
+        let path: Cow<'a, str> = if mode.is_sequential() {
             Cow::Owned(sequential(&request.path, parent.cversion))
         } else {
             request.path.clone()
         };
-        if !path::is_valid(&path) {
+        if !is_valid_path(&path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if self.look(&path).is_some() {
@@ -233,10 +198,10 @@ impl<'p> Prep<'p> {
             ..parent.to_pending()
         });
         self.within_quota(&path, 1, request.data.map_or(0, <[u8]>::len), 0)?;
-        let kind = match (op, mode.kind) {
-            (OpCode::CREATE_CONTAINER, _) => CreateKind::Container,
-            (OpCode::CREATE_TTL, _) => CreateKind::Ttl(request.ttl_ms),
-            (_, ModeKind::Ephemeral) => CreateKind::Ephemeral,
+        let kind = match op {
+            OpCode::CREATE_CONTAINER => CreateKind::Container,
+            OpCode::CREATE_TTL => CreateKind::Ttl(request.ttl_ms),
+            _ if mode.is_ephemeral() => CreateKind::Ephemeral,
             // The container flag on a plain create makes a persistent znode, as in Apache.
             _ => CreateKind::Persistent,
         };
@@ -304,7 +269,7 @@ impl<'p> Prep<'p> {
     /// `setData`.
     pub(super) fn set_data<'a>(&mut self, request: &SetDataRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
-        if !path::is_valid(&request.path) {
+        if !is_valid_path(&request.path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         let znode = self.look(&request.path).ok_or(ErrorCode::NO_NODE)?;
@@ -323,7 +288,7 @@ impl<'p> Prep<'p> {
     /// `setACL`.
     pub(super) fn set_acl<'a>(&mut self, request: &SetAclRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
-        if !path::is_valid(&request.path) {
+        if !is_valid_path(&request.path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         let acl = self.fixup_acl(&request.acl)?;
@@ -341,7 +306,7 @@ impl<'p> Prep<'p> {
     /// `check`, within a multi.
     fn check<'a>(&self, request: &PathVersionRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
-        if !path::is_valid(&request.path) {
+        if !is_valid_path(&request.path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         let znode = self.look(&request.path).ok_or(ErrorCode::NO_NODE)?;
@@ -451,22 +416,22 @@ pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Opt
     for op in ops {
         match op {
             MultiOp::Create(op, request) => {
-                let mode = CreateMode::from_flags(request.flags).map(|mode| mode.kind);
+                let mode = request.mode();
                 if *op == OpCode::CREATE_TTL {
                     // With invalid flags it becomes a create, which then rejects the flags.
                     match mode {
-                        Some(ModeKind::Ttl) => {}
-                        Some(ModeKind::Container) => (*op, request.ttl_ms) = (OpCode::CREATE_CONTAINER, -1),
+                        Some(CreateMode::Ttl(_) | CreateMode::SequentialTtl(_)) => {}
+                        Some(CreateMode::Container) => (*op, request.ttl_ms) = (OpCode::CREATE_CONTAINER, -1),
                         _ => (*op, request.ttl_ms) = (OpCode::CREATE, -1),
                     }
                 } else {
                     match mode? {
-                        ModeKind::Ttl => return None,
-                        ModeKind::Container => *op = OpCode::CREATE_CONTAINER,
-                        ModeKind::Persistent | ModeKind::Ephemeral if is_ensemble && *op == OpCode::CREATE2 => {
+                        CreateMode::Ttl(_) | CreateMode::SequentialTtl(_) => return None,
+                        CreateMode::Container => *op = OpCode::CREATE_CONTAINER,
+                        _ if is_ensemble && *op == OpCode::CREATE2 => {
                             *op = OpCode::CREATE;
                         }
-                        ModeKind::Persistent | ModeKind::Ephemeral => {}
+                        _ => {}
                     }
                     if request.acl.is_null() {
                         return None;
@@ -491,14 +456,5 @@ mod tests {
         assert_eq!(next_version(5, 4), Err(ErrorCode::BAD_VERSION));
         assert_eq!(next_version(i32::MAX, i32::MAX), Ok(i32::MIN));
         assert_eq!(next_version(-2, -2), Ok(0));
-    }
-
-    #[test]
-    fn create_mode_from_flag() {
-        assert!((0..=6).all(|flags| CreateMode::from_flags(flags).is_some()));
-        assert!([-1, 7, 100].iter().all(|flags| CreateMode::from_flags(*flags).is_none()));
-        let sequential: Vec<i32> =
-            (0..=6).filter(|flags| CreateMode::from_flags(*flags).is_some_and(|mode| mode.is_sequential)).collect();
-        assert_eq!(sequential, [2, 3, 6]);
     }
 }

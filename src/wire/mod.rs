@@ -8,12 +8,14 @@
 
 pub mod acl;
 pub mod connect;
+pub mod create_mode;
 pub mod election;
 pub mod error_code;
 pub mod header;
 pub mod jute;
 pub mod multi;
 pub mod op;
+pub mod path;
 pub mod quorum;
 pub mod request;
 pub mod response;

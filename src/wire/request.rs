@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use super::acl::AclList;
+use super::create_mode::CreateMode;
 use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
 use crate::ids::Zxid;
@@ -25,6 +26,16 @@ pub struct CreateRequest<'a> {
 }
 
 impl<'a> CreateRequest<'a> {
+    /// Builds a request with the flags and the TTL of `mode`.
+    pub fn new(path: impl Into<Cow<'a, str>>, data: Option<&'a [u8]>, acl: AclList<'a>, mode: CreateMode) -> Self {
+        Self { path: path.into(), data, acl, flags: mode.flags(), ttl_ms: mode.ttl_ms().unwrap_or(-1) }
+    }
+
+    /// Returns `None` if the flags are invalid.
+    pub const fn mode(&self) -> Option<CreateMode> {
+        CreateMode::from_flags(self.flags, self.ttl_ms)
+    }
+
     /// Decodes the record type for `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {

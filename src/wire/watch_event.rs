@@ -27,6 +27,23 @@ pub enum EventType {
     PersistentWatchRemoved = 7,
 }
 
+impl EventType {
+    /// Decodes the number on the wire.
+    pub const fn from_number(number: i32) -> Option<Self> {
+        Some(match number {
+            -1 => Self::None,
+            1 => Self::NodeCreated,
+            2 => Self::NodeDeleted,
+            3 => Self::NodeDataChanged,
+            4 => Self::NodeChildrenChanged,
+            5 => Self::DataWatchRemoved,
+            6 => Self::ChildWatchRemoved,
+            7 => Self::PersistentWatchRemoved,
+            _ => return None,
+        })
+    }
+}
+
 /// The connection's state that an event carries (Apache's `Watcher.Event.KeeperState`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]

@@ -1,17 +1,18 @@
 //! One connection: its socket, session and outstanding requests.
 
 use std::io::{self, ErrorKind, Write};
+use std::time::Duration;
 
 use super::socket::Socket;
 use super::template::Template;
-use crate::ids::{SessionId, Zxid};
-use crate::wire::connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN, Password};
-use crate::wire::header::{RequestHeader, Xid};
-use crate::wire::jute::{Reader, put_frame};
+use crate::client::frames::{next_xid, put_ping, put_request};
+use crate::client::handshake::{self, Credentials};
+use crate::ids::Zxid;
+use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
 
 /// The requested session timeout.
-const SESSION_TIMEOUT_MS: i32 = 30_000;
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A batch is written when it reaches this size. Further requests go into the next batch.
 const BATCH_LEN_MAX: usize = 256 << 10;
@@ -123,8 +124,7 @@ pub(super) struct Connection {
     xid_sent: i32,
     xid_answered: i32,
     pub(super) zxid_seen: i64,
-    pub(super) session: SessionId,
-    password: Password,
+    credentials: Credentials,
     pub(super) timeout_ms: u32,
     /// When something was last written.
     pub(super) written_at: u64,
@@ -157,8 +157,7 @@ impl Connection {
             xid_sent: 0,
             xid_answered: 0,
             zxid_seen: 0,
-            session: SessionId::NONE,
-            password: [0; PASSWORD_LEN],
+            credentials: Credentials::NONE,
             timeout_ms: 0,
             written_at: 0,
             open_since: 0,
@@ -197,10 +196,7 @@ impl Connection {
     /// Adds a request that has no template.
     pub(super) fn push_rare(&mut self, op: OpCode, slot: Slot, encode: impl FnOnce(&mut Vec<u8>)) {
         let xid = Xid(self.take(slot));
-        put_frame(&mut self.output, |out| {
-            RequestHeader { xid, op }.encode(out);
-            encode(out);
-        });
+        put_request(&mut self.output, xid, op, encode);
     }
 
     const fn place(&self, count: u64) -> usize {
@@ -217,7 +213,7 @@ impl Connection {
     }
 
     pub(super) fn ping(&mut self) {
-        put_frame(&mut self.output, |out| RequestHeader { xid: Xid::PING, op: OpCode::PING }.encode(out));
+        put_ping(&mut self.output);
     }
 
     /// Completes the oldest outstanding request. Returns `None` if `xid` does not match it.
@@ -235,37 +231,24 @@ impl Connection {
     /// Queues a connect request that opens a session or resumes the previous one.
     pub(super) fn ask_for_session(&mut self) {
         self.state = State::Opening;
-        put_frame(&mut self.output, |out| {
-            ConnectRequest {
-                protocol_version: 0,
-                last_zxid_seen: Zxid(self.zxid_seen),
-                timeout_ms: SESSION_TIMEOUT_MS,
-                session: self.session,
-                password: &self.password,
-                read_only: Some(false),
-            }
-            .encode(out);
-        });
+        handshake::put_request(&mut self.output, &self.credentials, Zxid(self.zxid_seen), SESSION_TIMEOUT, false);
     }
 
     /// Handles the connect response. Returns false if the previous session has expired.
     pub(super) fn session_granted(&mut self, frame: &[u8]) -> Result<bool, &'static str> {
-        let response = ConnectResponse::decode(&mut Reader::new(frame)).map_err(|_| "malformed connect response")?;
-        if response.timeout_ms <= 0 {
+        let Some(grant) = handshake::decode_response(frame).map_err(|_| "malformed connect response")? else {
             self.forget_session();
             return Ok(false);
-        }
-        self.session = response.session;
-        self.password = response.password;
-        self.timeout_ms = response.timeout_ms.unsigned_abs();
+        };
+        self.credentials = grant.credentials;
+        self.timeout_ms = grant.timeout_ms;
         self.state = State::Open;
         Ok(true)
     }
 
     /// Makes the next connect request open a new session.
     pub(super) const fn forget_session(&mut self) {
-        self.session = SessionId::NONE;
-        self.password = [0; PASSWORD_LEN];
+        self.credentials = Credentials::NONE;
     }
 
     /// Closes the socket, discards the outstanding requests and returns their number.
@@ -313,14 +296,6 @@ impl Connection {
     }
 }
 
-/// Wraps around to 1, because negative xids are reserved.
-const fn next_xid(xid: i32) -> i32 {
-    match xid.checked_add(1) {
-        Some(next) => next,
-        None => 1,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -342,10 +317,5 @@ mod tests {
         connection.push(&template, &[], Slot { since: 1, key: 7, op: Op::Get });
         assert_eq!(connection.drop_stream(9), 1);
         assert_eq!((connection.outstanding(), connection.state), (0, State::Down { retry_at: 9 }));
-    }
-
-    #[test]
-    fn xids_stay_positive() {
-        assert_eq!((next_xid(0), next_xid(i32::MAX)), (1, 1));
     }
 }

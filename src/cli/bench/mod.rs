@@ -24,6 +24,7 @@
 mod args;
 mod churn;
 mod connection;
+mod control;
 mod keys;
 mod outcome;
 mod progress;

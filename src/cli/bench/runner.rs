@@ -14,23 +14,25 @@ use serde_json::json;
 use super::args::{LoadArgs, Workload};
 use super::churn::Churn;
 use super::connection::Op;
+use super::control::Control;
 use super::outcome::{Outcome, grouped};
 use super::progress::{self, Screen, Timeline};
 use super::record::{Faults, Recorder, histogram};
 use super::requests::{Deletes, Layout, PERSISTENT, Requests, create, delete};
-use super::setup::{Batch, Closing, Control, Numbers, Opening};
+use super::setup::{Batch, Closing, Numbers, Opening};
 use super::socket::Tls;
 use super::stages::{self, Stages, Told};
 use super::template::Template;
 use super::watch::Watch;
 use super::worker::{Pace, Plan, Work, Worker};
-use crate::cli::client::{ConnectString, HostPort, validate_path};
 use crate::cli::client_tls::TlsArgs;
+use crate::client::{ConnectString, HostPort};
 use crate::rt::limits;
 use crate::rt::process::cpu_time;
 use crate::rt::signal;
 use crate::tls::Connector;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::path;
 
 /// Files that this process needs besides its connections.
 const FILES_SPARE: u64 = 100;
@@ -104,11 +106,11 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
 /// Does the validation that clap cannot do, and returns the hosts.
 fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
     let usage = |words: String| Failure::Usage(words);
-    let connect = ConnectString::parse(&args.hosts).map_err(|error| usage(format!("--hosts: {error}")))?;
+    let connect = ConnectString::parse(&args.hosts).map_err(|error| usage(format!("--hosts: {}", error.kind())))?;
     if !connect.chroot.is_empty() {
         return Err(usage("--hosts takes no path: use --root".to_owned()));
     }
-    validate_path(&args.root).map_err(|error| usage(format!("--root: {error}")))?;
+    path::validate(&args.root).map_err(|error| usage(format!("--root: {error}")))?;
     if args.root == "/" || args.root == "/zookeeper" || args.root.starts_with("/zookeeper/") {
         return Err(usage(format!("--root: {} is reserved; choose a separate znode", args.root)));
     }

@@ -2,19 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{Read, Write};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::client::{HostPort, Stream};
+use crate::client::{HostPort, four_letter_command};
 use crate::tls::Connector;
 
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-/// The longest answer that is read.
-const ANSWER_LEN_MAX: u64 = 1 << 20;
 
 /// Per stage: mean, percentiles, maximum and count since the server started.
 const FIGURES: [&str; 6] = ["avg", "p50", "p99", "p999", "max", "cnt"];
@@ -24,11 +20,7 @@ pub(super) type Stages = BTreeMap<String, BTreeMap<String, f64>>;
 
 /// Queries a server. The result is empty if it reports no stages.
 pub(super) fn ask(host: &HostPort, tls: Option<&Connector>) -> std::io::Result<Stages> {
-    let mut stream = Stream::connect(host, PATIENCE, tls)?;
-    stream.write_all(b"mntr")?;
-    let mut answer = String::new();
-    stream.take(ANSWER_LEN_MAX).read_to_string(&mut answer)?;
-    Ok(parse(&answer))
+    four_letter_command(host, "mntr", tls, PATIENCE).map(|output| parse(&output))
 }
 
 fn parse(answer: &str) -> Stages {

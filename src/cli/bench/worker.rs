@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use super::connection::{Connection, Op, Slot, State};
 use super::record::Recorder;
 use super::socket::{Socket, Tls};
-use crate::cli::client::FRAME_LEN_MAX;
+use crate::client::frames::first_frame;
 use crate::rt::poller::{Poller, Ready, connect, wake_sharply};
 
 /// Size of the read buffer.
@@ -701,13 +701,8 @@ impl<W: Work> Turn<'_, '_, W> {
     fn frames(&mut self, bytes: &[u8]) -> Result<(usize, After), Lost> {
         let mut at = 0;
         let mut after = After::Go;
-        while let Some(head) = bytes[at..].first_chunk::<4>() {
-            let len = usize::try_from(i32::from_be_bytes(*head)).ok().filter(|len| *len <= FRAME_LEN_MAX);
-            let len = len.ok_or(Lost::Protocol("invalid frame length"))?;
-            let Some(frame) = bytes.get(at + 4..at + 4 + len) else {
-                break;
-            };
-            at += 4 + len;
+        while let Some(frame) = first_frame(&bytes[at..]).map_err(Lost::Protocol)? {
+            at += 4 + frame.len();
             if self.connection.state == State::Opening {
                 self.session(frame)?;
                 continue;

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Value, json};
 
-use super::commands::Failure;
+use super::failure::Failure;
 use super::print;
 use crate::wire::acl::Acl;
 use crate::wire::stat::Stat;
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_failure_has_zookeepers_number_and_name() {
-        let failure = super::super::super::client::Error::keeper(ErrorCode::NO_NODE, Some("/a")).into();
+        let failure = crate::client::Error::new("get", Some("/a"), ErrorCode::NO_NODE).into();
         let error = &failure_json("get", &failure)["error"];
         assert_eq!(*error, json!({ "message": "Node does not exist: /a", "code": -101, "name": "NONODE" }));
         assert_eq!(failure_json("get", &"usage".into())["error"]["code"], Value::Null);

@@ -8,79 +8,20 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
 
-use super::super::client::{
-    AddWatchMode, Client, CreateMode, Error, MultiOutcome, TTL_MS_MAX, Ticket, WatcherType, validate_path,
-};
 use super::answer::Answer;
+use super::context::Context;
+use super::failure::{Failure, keeper_message};
 use super::options::{OptionSpec, Parsed, flag, value};
-use super::screen::{Form, Screen};
+use super::screen::Form;
+use super::walk::{breadth_first, depth_first, list_children};
 use super::{ensemble, print, quota};
-use crate::wire::acl::AclList;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::multi::MultiOp;
+use crate::client::{AclList, AddWatchMode, CreateMode, Error, ErrorCode, ErrorKind, Op, PendingMulti, WatcherType};
+use crate::tree::ephemeral_type::TTL_MAX_MS;
 
 /// Default number of operations per multi in `deleteall`, and the number of multis in flight (Apache's
 /// `ZKUtil.deleteInBatch`).
 const DELETE_BATCH_DEFAULT: usize = 1000;
 const DELETE_BATCHES_IN_FLIGHT_MAX: usize = 10;
-
-/// Why a command failed.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Failure {
-    /// The message for the user.
-    pub(super) message: String,
-    /// ZooKeeper's number of the error, if it has one.
-    pub(super) code: Option<ErrorCode>,
-}
-
-impl From<String> for Failure {
-    fn from(message: String) -> Self {
-        Self { message, code: None }
-    }
-}
-
-impl From<&str> for Failure {
-    fn from(message: &str) -> Self {
-        message.to_owned().into()
-    }
-}
-
-/// Uses the messages of Apache's `CliWrapperException`.
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        let Error::Keeper { code, path } = &error else {
-            return Self { message: error.to_string(), code: error.code() };
-        };
-        let path = path.as_deref().unwrap_or("null");
-        let message = match *code {
-            ErrorCode::NO_NODE => format!("Node does not exist: {path}"),
-            ErrorCode::NO_CHILDREN_FOR_EPHEMERALS => format!("Ephemerals cannot have children: {path}"),
-            ErrorCode::NODE_EXISTS => format!("Node already exists: {path}"),
-            ErrorCode::NOT_EMPTY => format!("Node not empty: {path}"),
-            ErrorCode::NOT_READ_ONLY => format!("Not a read-only call: {path}"),
-            ErrorCode::INVALID_ACL => format!("Acl is not valid : {path}"),
-            ErrorCode::NO_AUTH => format!("Insufficient permission : {path}"),
-            ErrorCode::BAD_ARGUMENTS => format!("Arguments are not valid : {path}"),
-            ErrorCode::BAD_VERSION => format!("version No is not valid : {path}"),
-            ErrorCode::QUOTA_EXCEEDED => format!("Quota has exceeded : {path}"),
-            ErrorCode::RECONFIG_IN_PROGRESS => {
-                "Another reconfiguration is in progress -- concurrent reconfigs not supported (yet)".to_owned()
-            }
-            ErrorCode::NEW_CONFIG_NO_QUORUM => {
-                "No quorum of new config is connected and up-to-date with the leader of \
-                last committed config - try invoking reconfiguration after new servers are connected and synced"
-                    .to_owned()
-            }
-            _ => error.to_string(),
-        };
-        Self { message, code: Some(*code) }
-    }
-}
-
-pub(super) struct Context<'a> {
-    pub(super) client: &'a Client,
-    pub(super) screen: &'a Screen,
-}
 
 pub(super) struct Command {
     pub(super) name: &'static str,
@@ -106,8 +47,6 @@ impl Command {
     }
 }
 
-const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members serverID=host:port1:port2;port3[,...]*]] | \
-                               [-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]";
 const ADD_WATCH_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - default is \
                                 PERSISTENT_RECURSIVE";
 
@@ -165,7 +104,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "reconfig",
-        syntax: RECONFIG_SYNTAX,
+        syntax: ensemble::RECONFIG_SYNTAX,
         options: &[flag("s"), value("v"), value("file"), value("members"), value("add"), value("remove")],
         words_min: 0,
         run: ensemble::reconfig,
@@ -204,13 +143,41 @@ pub(super) const COMMANDS: &[Command] = &[
     Command { name: "whoami", syntax: "", options: &[], words_min: 0, run: who_am_i },
 ];
 
+/// The commands that need no server, with zkCli's usage.
+const BUILT_IN: &[(&str, &str)] = &[
+    ("connect", "host:port"),
+    ("exit", ""),
+    ("help", ""),
+    ("history", ""),
+    ("printwatches", "on|off"),
+    ("quit", ""),
+    ("redo", "cmdno"),
+];
+
+/// All commands with their syntax.
+pub(super) fn usage() -> String {
+    format!("ZooKeeper -server host:port cmd args\n\t{}", usage_lines().join("\n\t"))
+}
+
+pub(super) fn usage_lines() -> Vec<String> {
+    let built_in = BUILT_IN.iter().map(|(name, rest)| format!("{name} {rest}"));
+    let mut lines: Vec<String> = COMMANDS.iter().map(Command::usage).chain(built_in).collect();
+    lines.sort();
+    lines
+}
+
+/// The names of all commands.
+pub(super) fn command_names() -> impl Iterator<Item = &'static str> {
+    COMMANDS.iter().map(|command| command.name).chain(BUILT_IN.iter().map(|(name, _)| *name))
+}
+
 fn add_watch(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let mode = match parsed.value("m").map(str::to_uppercase).as_deref() {
         None | Some("PERSISTENT_RECURSIVE") => AddWatchMode::PersistentRecursive,
         Some("PERSISTENT") => AddWatchMode::Persistent,
         Some(_) => return Err(format!("addWatch {ADD_WATCH_SYNTAX}").into()),
     };
-    context.client.add_watch(&parsed.words[0], mode)?;
+    context.client.watch(&parsed.words[0], mode)?;
     Ok(Answer::default())
 }
 
@@ -240,8 +207,8 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     if ttl_ms.is_some() && container {
         return Err("TTLs cannot be used with Container znodes".into());
     }
-    if ttl_ms.is_some_and(|ttl_ms| !(1..=TTL_MS_MAX).contains(&ttl_ms)) {
-        return Err(format!("ttl must be positive and cannot be larger than: {TTL_MS_MAX}").into());
+    if ttl_ms.is_some_and(|ttl_ms| !(1..=TTL_MAX_MS).contains(&ttl_ms)) {
+        return Err(format!("ttl must be positive and cannot be larger than: {TTL_MAX_MS}").into());
     }
     let mode = match (ephemeral, sequential, container, ttl_ms) {
         (true, true, ..) => CreateMode::EphemeralSequential,
@@ -257,7 +224,7 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         None => AclList::OPEN,
         Some(text) => read_acl(context, text),
     };
-    let created = context.client.create(&parsed.words[0], data, &acl, mode)?;
+    let created = context.client.create_with(&parsed.words[0], data, mode, &acl)?;
     context.screen.remark(format!("Created {created}"));
     Ok(Answer::of(&created))
 }
@@ -273,7 +240,7 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
             .screen
             .complain("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
     }
-    let version = parsed.number("v")?.unwrap_or(-1);
+    let version = parsed.number("v")?;
     context.client.delete(&parsed.words[0], version)?;
     Ok(Answer::default())
 }
@@ -288,74 +255,27 @@ fn delete_all(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure>
     let tree = breadth_first(client, &parsed.words[0])?;
     let Some(batch_len) = usize::try_from(batch_len).ok().filter(|len| *len > 0) else {
         for path in tree.iter().rev() {
-            client.delete(path, -1)?;
+            client.delete(path, None)?;
         }
         return Ok(Answer::default());
     };
-    let leaves_first: Vec<&String> = tree.iter().rev().collect();
+    let leaves_first: Vec<Op<'_>> = tree.iter().rev().map(|path| Op::delete(path, None)).collect();
     let mut in_flight = VecDeque::new();
     for batch in leaves_first.chunks(batch_len) {
         if in_flight.len() >= DELETE_BATCHES_IN_FLIGHT_MAX {
-            in_flight.pop_front().map_or(Ok(()), batch_done)?;
+            in_flight.pop_front().map_or(Ok(()), wait_for_batch)?;
         }
-        let ops: Vec<MultiOp<'_>> = batch.iter().map(|path| client.delete_op(path, -1)).collect();
-        in_flight.push_back(client.multi_start(&ops)?);
+        in_flight.push_back(client.submit_multi(batch)?);
     }
-    in_flight.into_iter().try_for_each(batch_done)?;
+    in_flight.into_iter().try_for_each(wait_for_batch)?;
     Ok(Answer::default())
 }
 
-fn batch_done(ticket: Ticket) -> Result<(), Failure> {
-    let done = |outcomes: &[MultiOutcome]| outcomes.iter().all(|outcome| *outcome == MultiOutcome::Deleted);
-    match ticket.wait_multi() {
-        Ok(outcomes) if done(&outcomes) => Ok(()),
-        Ok(_) | Err(Error::Keeper { .. }) => Err("Failed to delete some node(s) in the subtree!".into()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// All znodes at and below `root`, parents before their children.
-fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, Failure> {
-    let mut tree = vec![root.to_owned()];
-    let mut next = 0;
-    while next < tree.len() {
-        let path = tree[next].clone();
-        next += 1;
-        let (children, _) = client.get_children(&path, false)?;
-        tree.extend(children.iter().map(|child| join(&path, child)));
-    }
-    Ok(tree)
-}
-
-/// Visits `root` and its descendants: a znode, all its children in order, then the subtree of each child. Skips znodes
-/// that are deleted meanwhile.
-pub(super) fn depth_first(
-    client: &Client,
-    root: &str,
-    watch: bool,
-    visit: &mut dyn FnMut(&str) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    client.get_data(root, watch)?;
-    visit(root)?;
-    // Znodes whose children still have to be listed, with the next one on top.
-    let mut stack = vec![root.to_owned()];
-    while let Some(path) = stack.pop() {
-        let mut children = match client.get_children(&path, watch) {
-            Ok((children, _)) => children,
-            Err(Error::Keeper { code: ErrorCode::NO_NODE, .. }) => continue,
-            Err(error) => return Err(error.into()),
-        };
-        children.sort();
-        let children: Vec<String> = children.iter().map(|child| join(&path, child)).collect();
-        children.iter().try_for_each(|child| visit(child))?;
-        stack.extend(children.into_iter().rev());
-    }
-    Ok(())
-}
-
-/// The path of a child.
-pub(super) fn join(parent: &str, child: &str) -> String {
-    if parent == "/" { format!("/{child}") } else { format!("{parent}/{child}") }
+fn wait_for_batch(batch: PendingMulti<'_>) -> Result<(), Failure> {
+    batch.wait().map(drop).map_err(|error| match error.kind() {
+        ErrorKind::Code(_) => "Failed to delete some node(s) in the subtree!".into(),
+        _ => error.into(),
+    })
 }
 
 /// Whether to set a watch: with `-w`, or with the deprecated second argument, which prints a warning.
@@ -371,7 +291,7 @@ fn wants_watch(context: &Context<'_>, parsed: &Parsed, name: &str, options: &str
 fn get(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let path = &parsed.words[0];
     let watch = wants_watch(context, parsed, "get", "[-s] [-w]");
-    let (data, stat) = context.client.get_data(path, watch)?;
+    let (data, stat) = context.client.get_nullable(path, watch)?;
     let bytes = data.as_deref().unwrap_or(b"null");
     let answer = Answer::of(path).data(data.as_deref());
     let answer = if parsed.has("x") {
@@ -392,13 +312,13 @@ fn get_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
 
 fn get_all_children_number(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let path = &parsed.words[0];
-    let number = context.client.get_all_children_number(path)?;
+    let number = context.client.count_descendants(path)?;
     Ok(Answer::of(path).line(number).field("number", number))
 }
 
 fn get_ephemerals(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let prefix = parsed.words.first().map_or("/", String::as_str);
-    let paths = context.client.get_ephemerals(prefix)?;
+    let paths = context.client.ephemerals(prefix)?;
     Ok(Answer::of(prefix).line(print::list(&paths)).field("paths", paths))
 }
 
@@ -408,7 +328,7 @@ fn ls(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     if parsed.has("R") {
         return ls_below(context, path, watch);
     }
-    let (mut children, stat) = context.client.get_children(path, watch)?;
+    let (mut children, stat) = list_children(context.client, path, watch)?;
     children.sort();
     let answer = Answer::of(path).line(print::list(&children)).field("children", children);
     Ok(answer.stat(&stat, parsed.has("s")))
@@ -446,14 +366,14 @@ fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     } else {
         text.to_vec()
     };
-    let version = parsed.number("v")?.unwrap_or(-1);
-    let stat = context.client.set_data(path, Some(&data), version)?;
+    let version = parsed.number("v")?;
+    let stat = context.client.set(path, &data, version)?;
     Ok(Answer::of(path).stat(&stat, parsed.has("s")))
 }
 
 fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let acl = read_acl(context, &parsed.words[1]);
-    let version = parsed.number("v")?.unwrap_or(-1);
+    let version = parsed.number("v")?;
     let path = &parsed.words[0];
     if !parsed.has("R") {
         let stat = context.client.set_acl(path, &acl, version)?;
@@ -461,14 +381,16 @@ fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     }
     // Continue after an error from the server, and fail at the end.
     let mut first_refusal = None;
-    depth_first(context.client, path, false, &mut |path| match context.client.set_acl(path, &acl, version) {
-        Ok(_) => Ok(()),
-        Err(error @ Error::Keeper { code, .. }) if code != ErrorCode::CONNECTION_LOSS => {
-            context.screen.complain(&error);
-            first_refusal.get_or_insert(error);
-            Ok(())
+    depth_first(context.client, path, false, &mut |path| {
+        let Err(error) = context.client.set_acl(path, &acl, version) else { return Ok(()) };
+        match *error.kind() {
+            ErrorKind::Code(code) if code != ErrorCode::CONNECTION_LOSS => {
+                context.screen.complain(keeper_message(code, Some(path)));
+                first_refusal.get_or_insert(error);
+                Ok(())
+            }
+            _ => Err(error.into()),
         }
-        Err(error) => Err(error.into()),
     })?;
     first_refusal.map_or_else(|| Ok(Answer::of(path)), |error| Err(error.into()))
 }
@@ -476,22 +398,17 @@ fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
 fn stat(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let path = &parsed.words[0];
     let watch = wants_watch(context, parsed, "stat", "[-w]");
-    let Some(stat) = context.client.exists(path, watch)? else {
-        return Err(Error::keeper(ErrorCode::NO_NODE, Some(path)).into());
-    };
+    let stat = if watch { context.client.exists_and_watch(path)?.0 } else { context.client.exists(path)? };
+    let stat = stat.ok_or_else(|| Error::new("exists", Some(path), ErrorCode::NO_NODE))?;
     Ok(Answer::of(path).stat(&stat, true))
 }
 
 fn sync(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let path = &parsed.words[0];
-    validate_path(path)?;
-    match context.client.sync(path) {
-        Ok(()) => Ok(Answer::default().line("Sync is OK")),
-        Err(Error::Keeper { code, .. }) => {
-            Err(Failure { message: format!("Sync has failed. rc={}", code.0), code: Some(code) })
-        }
-        Err(error) => Err(error.into()),
-    }
+    context.client.sync(&parsed.words[0]).map_err(|error| match *error.kind() {
+        ErrorKind::Code(code) => Failure { message: format!("Sync has failed. rc={}", code.0), code: Some(code) },
+        _ => error.into(),
+    })?;
+    Ok(Answer::default().line("Sync is OK"))
 }
 
 fn version(_: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {

@@ -7,9 +7,9 @@ use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 
-use super::super::client::{Client, ConnectionState};
-use super::command_names;
+use super::commands::command_names;
 use super::screen::Screen;
+use crate::client::Client;
 
 /// Completes paths by querying the server.
 pub(super) struct Completer {
@@ -49,12 +49,10 @@ impl rustyline::completion::Completer for Completer {
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
         Ok(candidates(&line[..pos], |parent| {
             // Do not block completion while disconnected.
-            let connected =
-                matches!(self.client.state(), ConnectionState::Connected | ConnectionState::ConnectedReadOnly);
-            if !connected {
+            if !self.client.state().is_connected() {
                 return Vec::new();
             }
-            self.client.get_children(parent, false).map(|(children, _)| children).unwrap_or_default()
+            self.client.children(parent).unwrap_or_default()
         }))
     }
 }

@@ -3,12 +3,16 @@
 use std::fs;
 
 use super::answer::Answer;
-use super::commands::{Context, Failure};
+use super::context::Context;
+use super::failure::Failure;
 use super::options::Parsed;
+
+pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members serverID=host:port1:port2;port3[,...]*]] | \
+                               [-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]";
 
 /// `config [-c] [-w] [-s]`.
 pub(super) fn config(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let (data, stat) = context.client.get_config(parsed.has("w"))?;
+    let (data, stat) = context.client.config(parsed.has("w"))?;
     let data = data.unwrap_or_else(|| b"null".to_vec());
     let text = String::from_utf8_lossy(&data);
     let answer = if parsed.has("c") {
@@ -27,14 +31,7 @@ pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer,
     let by_all = given("file").is_some() || given("members").is_some();
     let by_some = given("add").is_some() || given("remove").is_some();
     if !by_all && !by_some {
-        return Err(format!(
-            "reconfig {}",
-            super::commands::COMMANDS
-                .iter()
-                .find(|command| command.name == "reconfig")
-                .map_or("", |found| found.syntax)
-        )
-        .into());
+        return Err(format!("reconfig {RECONFIG_SYNTAX}").into());
     }
     if by_all && by_some {
         return Err(
@@ -46,11 +43,8 @@ pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer,
     if given("file").is_some() && given("members").is_some() {
         return Err("Can't use -file and -members together (conflicting non-incremental modes)".into());
     }
-    let version = match given("v") {
-        None => -1,
-        Some(text) => i64::from_str_radix(text, 16)
-            .map_err(|_| Failure::from("-v must be followed by a long (configuration version)"))?,
-    };
+    let version = given("v").map(|text| i64::from_str_radix(text, 16)).transpose();
+    let version = version.map_err(|_| Failure::from("-v must be followed by a long (configuration version)"))?;
     let lower = |name: &str| given(name).map(str::to_lowercase);
     let members = match given("file") {
         Some(path) => Some(members_of_file(path)?),
@@ -58,7 +52,6 @@ pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer,
     };
     let (config, stat) =
         context.client.reconfig(lower("add").as_deref(), lower("remove").as_deref(), members.as_deref(), version)?;
-    let config = config.unwrap_or_default();
     let answer = Answer::default().line("Committed new configuration:").bytes(&config);
     Ok(answer.field("config", String::from_utf8_lossy(&config).as_ref()).stat(&stat, parsed.has("s")))
 }

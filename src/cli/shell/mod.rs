@@ -12,12 +12,15 @@ mod answer;
 mod args;
 mod commands;
 mod complete;
+mod context;
 mod ensemble;
+mod failure;
 mod line;
 mod options;
 mod print;
 mod quota;
 mod screen;
+mod walk;
 
 #[cfg(test)]
 mod tests;
@@ -38,11 +41,13 @@ pub use args::ShellArgs;
 
 use answer::{Answer, failure_json};
 use args::Invocation;
-use commands::{COMMANDS, Command, Context, Failure};
+use commands::{COMMANDS, usage, usage_lines};
 use complete::Completer;
+use context::Context;
+use failure::Failure;
 use screen::{Form, Screen};
 
-use super::client::{Client, ConnectString, Options};
+use crate::client::Client;
 
 /// Lines that the history file keeps.
 const HISTORY_LINES_MAX: usize = 1000;
@@ -52,17 +57,6 @@ const HISTORY_SHOWN: usize = 10;
 
 /// Prefix of the error for an unknown command.
 const NOT_FOUND: &str = "Command not found";
-
-/// The commands that need no server, with zkCli's usage.
-const BUILT_IN: &[(&str, &str)] = &[
-    ("connect", "host:port"),
-    ("exit", ""),
-    ("help", ""),
-    ("history", ""),
-    ("printwatches", "on|off"),
-    ("quit", ""),
-    ("redo", "cmdno"),
-];
 
 /// Runs the shell and returns its exit code.
 pub fn run(args: &ShellArgs) -> ExitCode {
@@ -162,7 +156,8 @@ impl Shell {
             let _ = editor.load_history(file);
         }
         while !self.is_over {
-            let prompt = format!("[zk: {}({}) {}] ", self.invocation.server, self.client.state(), self.history.len());
+            let state = print::connection_state(self.client.state());
+            let prompt = format!("[zk: {}({state}) {}] ", self.invocation.server, self.history.len());
             self.screen.edit_begins(&prompt);
             let typed = editor.readline(&prompt);
             self.screen.edit_ends();
@@ -306,36 +301,13 @@ impl Shell {
 /// Starts a client, and waits for its connection if that was asked for.
 fn connect(invocation: &Invocation, screen: &Arc<Screen>) -> Result<Client, Failure> {
     let listener = Arc::clone(screen);
-    let options = Options {
-        session_timeout: invocation.timeout,
-        read_only: invocation.read_only,
-        tls: invocation.tls.connector()?,
-        listener: Some(Arc::new(move |event| listener.show_event(event))),
-        ..Options::new(ConnectString::parse(&invocation.server)?)
-    };
-    let client =
-        Client::start(options).map_err(|error| Failure::from(format!("cannot start the client thread: {error}")))?;
-    if invocation.wait_for_connection && !client.wait_connected(invocation.timeout) {
-        return Err(client.refusal().into());
-    }
-    Ok(client)
-}
-
-/// All commands with their syntax.
-fn usage() -> String {
-    format!("ZooKeeper -server host:port cmd args\n\t{}", usage_lines().join("\n\t"))
-}
-
-fn usage_lines() -> Vec<String> {
-    let built_in = BUILT_IN.iter().map(|(name, rest)| format!("{name} {rest}"));
-    let mut lines: Vec<String> = COMMANDS.iter().map(Command::usage).chain(built_in).collect();
-    lines.sort();
-    lines
-}
-
-/// The names of all commands.
-fn command_names() -> impl Iterator<Item = &'static str> {
-    COMMANDS.iter().map(|command| command.name).chain(BUILT_IN.iter().map(|(name, _)| *name))
+    let builder = Client::builder(&invocation.server)
+        .session_timeout(invocation.timeout)
+        .connect_timeout(invocation.timeout)
+        .allow_read_only(invocation.read_only)
+        .tls(invocation.tls.connector()?)
+        .listener(move |event| listener.show_event(event));
+    Ok(if invocation.wait_for_connection { builder.connect()? } else { builder.connect_in_background()? })
 }
 
 fn history_file() -> Option<PathBuf> {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use crate::client::{ConnectionState, Event, EventType};
 use crate::wire::acl::{Acl, Id, Perms};
 use crate::wire::stat::Stat;
 
@@ -111,6 +112,48 @@ pub(super) fn hex_dump(data: &[u8]) -> String {
     out.push('\n');
     out.push_str(&rule);
     out
+}
+
+/// Formats an event like Apache's `WatchedEvent`.
+pub(super) fn event(event: &Event) -> String {
+    let (state, kind, path) = match event {
+        Event::Watch(event) => (ConnectionState::Connected, event.kind, event.path.as_str()),
+        Event::Connection(state) => (*state, EventType::None, "null"),
+    };
+    let state = match state {
+        ConnectionState::Connecting => "Disconnected",
+        ConnectionState::Connected => "SyncConnected",
+        ConnectionState::ConnectedReadOnly => "ConnectedReadOnly",
+        ConnectionState::Expired => "Expired",
+        ConnectionState::AuthFailed => "AuthFailed",
+        ConnectionState::Closed => "Closed",
+    };
+    format!("WatchedEvent state:{state} type:{} path:{path}", event_type(kind))
+}
+
+/// The name in Apache's `EventType`.
+pub(super) const fn event_type(kind: EventType) -> &'static str {
+    match kind {
+        EventType::None => "None",
+        EventType::NodeCreated => "NodeCreated",
+        EventType::NodeDeleted => "NodeDeleted",
+        EventType::NodeDataChanged => "NodeDataChanged",
+        EventType::NodeChildrenChanged => "NodeChildrenChanged",
+        EventType::DataWatchRemoved => "DataWatchRemoved",
+        EventType::ChildWatchRemoved => "ChildWatchRemoved",
+        EventType::PersistentWatchRemoved => "PersistentWatchRemoved",
+    }
+}
+
+/// The name in Apache's `ZooKeeper.States`, for the prompt.
+pub(super) const fn connection_state(state: ConnectionState) -> &'static str {
+    match state {
+        ConnectionState::Connecting => "CONNECTING",
+        ConnectionState::Connected => "CONNECTED",
+        ConnectionState::ConnectedReadOnly => "CONNECTEDREADONLY",
+        ConnectionState::Expired | ConnectionState::Closed => "CLOSED",
+        ConnectionState::AuthFailed => "AUTH_FAILED",
+    }
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@ use std::fmt;
 
 use serde_json::json;
 
-use super::super::client::{Client, CreateMode, Error};
 use super::answer::Answer;
-use super::commands::{Context, Failure, depth_first, join};
+use super::context::Context;
+use super::failure::Failure;
 use super::options::Parsed;
-use crate::wire::acl::AclList;
-use crate::wire::error_code::ErrorCode;
+use super::walk::{depth_first, join};
+use crate::client::{AclList, Client, CreateMode, Error, ErrorCode};
 
 const ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
@@ -69,9 +69,9 @@ pub(super) fn list(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
     context.screen.remark(format!("absolute path is {limits}"));
     let mut answer = Answer::of(path);
     for (what, field, at) in [("quota", "limits", limits), ("stat", "used", stats_path(path))] {
-        match context.client.get_data(&at, false) {
+        match context.client.get(&at) {
             Ok((data, _)) => {
-                let track = Track::parse(data.as_deref().unwrap_or_default())?;
+                let track = Track::parse(&data)?;
                 answer = answer.line(format!("Output {what} for {path} {track}")).field(field, json!(track.0));
             }
             Err(error) if error.code() == Some(ErrorCode::NO_NODE) => return Err(no_quota(path)),
@@ -110,7 +110,7 @@ pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     let kind = one_kind(parsed)?;
     let client = context.client;
     let limits = limits_path(path);
-    let data = match client.get_data(&limits, false) {
+    let data = match client.get(&limits) {
         Ok((data, _)) => data,
         Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
             return Ok(Answer::default().line(format!("Quota does not exist for {path}")));
@@ -118,18 +118,18 @@ pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
         Err(error) => return Err(error.into()),
     };
     if let Some((_, key, _)) = kind {
-        let mut track = Track::parse(data.as_deref().unwrap_or_default())?;
+        let mut track = Track::parse(&data)?;
         track.put(key, -1);
-        client.set_data(&limits, Some(track.to_string().as_bytes()), -1)?;
+        client.set(&limits, track.to_string().as_bytes(), None)?;
         return Ok(Answer::default());
     }
     let mut at = quota_path(path);
-    for child in client.get_children(&at, false)?.0 {
-        client.delete(&join(&at, &child), -1)?;
+    for child in client.children(&at)? {
+        client.delete(&join(&at, &child), None)?;
     }
     // Remove the parents created for this quota, up to the first that another quota needs.
-    while at != ROOT && client.get_children(&at, false)?.0.is_empty() {
-        client.delete(&at, -1)?;
+    while at != ROOT && client.children(&at)?.is_empty() {
+        client.delete(&at, None)?;
         at.truncate(at.rfind('/').unwrap_or(0));
     }
     Ok(Answer::default())
@@ -149,7 +149,7 @@ fn one_kind(parsed: &Parsed) -> Result<Option<(&'static str, &'static str, bool)
 
 fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failure> {
     let client = context.client;
-    if client.exists(path, false)?.is_none() {
+    if client.exists(path)?.is_none() {
         return Err(format!("{path} does not exist.").into());
     }
     check_no_quota_below(client, path)?;
@@ -160,7 +160,7 @@ fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failu
         create_unless_there(client, &at, None)?;
     }
     let (limits_at, stats_at) = (limits_path(path), stats_path(path));
-    match client.get_data(&limits_at, false) {
+    match client.get(&limits_at) {
         Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
             create_unless_there(client, &limits_at, Some(limits))?;
             let mut nothing = Track::default();
@@ -171,14 +171,14 @@ fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failu
         }
         Err(error) => Err(error.into()),
         Ok((data, _)) => {
-            let mut merged = Track::parse(data.as_deref().unwrap_or_default())?;
+            let mut merged = Track::parse(&data)?;
             for (_, key, _) in KINDS {
                 if limits.get(key) > -1 {
                     merged.put(key, limits.get(key));
                 }
             }
             warn_if_exceeded(context, &merged, &stats_at)?;
-            client.set_data(&limits_at, Some(merged.to_string().as_bytes()), -1)?;
+            client.set(&limits_at, merged.to_string().as_bytes(), None)?;
             Ok(())
         }
     }
@@ -186,16 +186,16 @@ fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failu
 
 fn create_unless_there(client: &Client, path: &str, track: Option<&Track>) -> Result<(), Failure> {
     let text = track.map(Track::to_string);
-    match client.create(path, text.as_deref().map(str::as_bytes), &AclList::OPEN, CreateMode::Persistent) {
+    match client.create_with(path, text.as_deref().map(str::as_bytes), CreateMode::Persistent, &AclList::OPEN) {
         Ok(_) => Ok(()),
-        Err(Error::Keeper { code: ErrorCode::NODE_EXISTS, .. }) => Ok(()),
+        Err(error) if error.code() == Some(ErrorCode::NODE_EXISTS) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
 fn warn_if_exceeded(context: &Context<'_>, limits: &Track, stats_at: &str) -> Result<(), Failure> {
-    let (data, _) = context.client.get_data(stats_at, false)?;
-    let used = Track::parse(data.as_deref().unwrap_or_default())?;
+    let (data, _) = context.client.get(stats_at)?;
+    let used = Track::parse(&data)?;
     for (key, hard, what) in [(COUNT, "countHardLimit", "count"), (BYTES, "byteHardLimit", "bytes")] {
         let exceeded = |limit: i64| limit > -1 && limit < used.get(key);
         if exceeded(limits.get(key)) || exceeded(limits.get(hard)) {
@@ -219,7 +219,7 @@ fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failure> {
         _ => Ok(()),
     });
     match checked {
-        Err(failure) if failure == Error::keeper(ErrorCode::NO_NODE, Some(&quota_path(path))).into() => Ok(()),
+        Err(failure) if failure == Error::new("get", Some(&quota_path(path)), ErrorCode::NO_NODE).into() => Ok(()),
         other => other,
     }
 }
@@ -227,7 +227,7 @@ fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failure> {
 fn check_no_quota_above(client: &Client, path: &str) -> Result<(), Failure> {
     for (slash, _) in path.match_indices('/').skip(1) {
         let above = &path[..slash];
-        if client.exists(&limits_path(above), false)?.is_some() {
+        if client.exists(&limits_path(above))?.is_some() {
             return Err(format!("{path} has a parent {above} which has a quota").into());
         }
     }

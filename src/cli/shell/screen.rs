@@ -11,7 +11,8 @@ use std::sync::{Mutex, PoisonError};
 
 use serde_json::json;
 
-use super::super::client::Event;
+use super::print;
+use crate::client::Event;
 
 /// The line being typed. An event overwrites it, and the line is redrawn below the event.
 ///
@@ -103,13 +104,13 @@ impl Screen {
         if !self.shows_events() {
             return;
         }
-        let is_answer = event.path.is_some();
-        let text = match self.form {
-            Form::Json if is_answer => {
+        let is_answer = matches!(event, Event::Watch(_));
+        let text = match (self.form, event) {
+            (Form::Json, Event::Watch(event)) => {
                 let zxid = event.zxid.map(|zxid| format!("0x{:x}", zxid.0));
-                json!({ "event": event.kind(), "path": event.path, "zxid": zxid }).to_string()
+                json!({ "event": print::event_type(event.kind), "path": event.path, "zxid": zxid }).to_string()
             }
-            Form::Text | Form::Json => format!("\nWATCHER::\n\n{event}"),
+            _ => format!("\nWATCHER::\n\n{}", print::event(event)),
         };
         let edited = lock(&self.edited);
         match edited.as_ref() {

@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::hosts::HostPort;
+use crate::quorum::HostPort;
 use crate::tls::session::Taken;
 use crate::tls::{Connector, Session};
 
@@ -14,11 +14,11 @@ const READ_LEN: usize = 32 << 10;
 
 /// A socket with an optional TLS session.
 ///
-/// One thread may read while another writes, each with its own [clone](Self::try_clone). The TLS session is locked to
+/// One thread may read while another writes, through the [writing half](Self::writing_half). The TLS session is locked to
 /// encrypt and decrypt, but not while waiting for the socket. A blocked write must not prevent reading responses.
 #[derive(Debug)]
-pub struct Stream {
-    socket: TcpStream,
+pub(super) struct Stream {
+    socket: Arc<TcpStream>,
     tls: Option<Arc<Mutex<Session>>>,
     /// Decrypted bytes that have not been read yet.
     opened: Vec<u8>,
@@ -28,14 +28,14 @@ pub struct Stream {
 impl Stream {
     /// Connects to the host's first reachable address, and performs the TLS handshake if `tls` is set. Each read and
     /// write times out after `wait`.
-    pub fn connect(host: &HostPort, wait: Duration, tls: Option<&Connector>) -> io::Result<Self> {
+    pub(super) fn connect(host: &HostPort, wait: Duration, tls: Option<&Connector>) -> io::Result<Self> {
         let socket = connect(host, wait)?;
         socket.set_nodelay(true)?;
         socket.set_write_timeout(Some(wait))?;
         socket.set_read_timeout(Some(wait))?;
-        let mut stream = Self { socket, tls: None, opened: Vec::new(), read: 0 };
+        let mut stream = Self { socket: Arc::new(socket), tls: None, opened: Vec::new(), read: 0 };
         if let Some(connector) = tls {
-            let session = Session::connect(connector, &host.host).map_err(invalid)?;
+            let session = Session::connect(connector, &host.host).map_err(invalid_data)?;
             stream.shake_hands(session)?;
         }
         Ok(stream)
@@ -47,12 +47,12 @@ impl Stream {
         loop {
             records.clear();
             session.unsent(&mut records);
-            self.socket.write_all(&records)?;
+            self.socket.as_ref().write_all(&records)?;
             if !session.is_handshaking() {
                 self.tls = Some(Arc::new(Mutex::new(session)));
                 return Ok(());
             }
-            let len = self.socket.read(&mut received)?;
+            let len = self.socket.as_ref().read(&mut received)?;
             if len == 0 {
                 return Err(io::Error::new(
                     ErrorKind::UnexpectedEof,
@@ -61,7 +61,7 @@ impl Stream {
             }
             if let Err(problem) = session.take(&received[..len], &mut self.opened) {
                 self.send_alert(&mut session);
-                return Err(invalid(problem));
+                return Err(invalid_data(problem));
             }
         }
     }
@@ -70,28 +70,28 @@ impl Stream {
     fn send_alert(&mut self, session: &mut Session) {
         let mut alert = Vec::new();
         session.unsent(&mut alert);
-        let _ = self.socket.write_all(&alert);
+        let _ = self.socket.as_ref().write_all(&alert);
     }
 
     /// The same connection for another thread, which may write while this one reads.
-    pub fn try_clone(&self) -> io::Result<Self> {
-        Ok(Self { socket: self.socket.try_clone()?, tls: self.tls.clone(), opened: Vec::new(), read: 0 })
+    pub(super) fn writing_half(&self) -> Self {
+        Self { socket: Arc::clone(&self.socket), tls: self.tls.clone(), opened: Vec::new(), read: 0 }
     }
 
     /// The underlying socket, for setting options and for shutdown.
-    pub const fn socket(&self) -> &TcpStream {
+    pub(super) const fn socket(&self) -> &Arc<TcpStream> {
         &self.socket
     }
 }
 
 impl Read for Stream {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let Some(tls) = self.tls.clone() else { return self.socket.read(out) };
+        let Some(tls) = self.tls.clone() else { return self.socket.as_ref().read(out) };
         while self.read == self.opened.len() {
             self.opened.clear();
             self.read = 0;
             let mut received = [0; READ_LEN];
-            let len = self.socket.read(&mut received)?;
+            let len = self.socket.as_ref().read(&mut received)?;
             if len == 0 {
                 return Ok(0);
             }
@@ -101,7 +101,7 @@ impl Read for Stream {
                 Ok(Taken::Open | Taken::Ended) => {}
                 Err(problem) => {
                     self.send_alert(&mut session);
-                    return Err(invalid(problem));
+                    return Err(invalid_data(problem));
                 }
             }
         }
@@ -114,14 +114,14 @@ impl Read for Stream {
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return self.socket.write(bytes) };
+        let Some(tls) = &self.tls else { return self.socket.as_ref().write(bytes) };
         let mut records = Vec::new();
         {
             let mut session = lock(tls);
             session.seal(bytes);
             session.unsent(&mut records);
         }
-        self.socket.write_all(&records)?;
+        self.socket.as_ref().write_all(&records)?;
         Ok(bytes.len())
     }
 
@@ -134,7 +134,7 @@ fn lock(session: &Mutex<Session>) -> MutexGuard<'_, Session> {
     session.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn invalid(problem: String) -> io::Error {
+pub(super) fn invalid_data(problem: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, problem)
 }
 

@@ -1,25 +1,21 @@
 //! The client against a server that follows a script, on a real socket.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::pipeline::Pipeline;
 use super::*;
 use crate::ids::{SessionId, Zxid};
-use crate::wire::acl::AclList;
 use crate::wire::connect::{ConnectRequest, ConnectResponse};
-use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::{Put, Reader, put_frame};
+use crate::wire::multi::{MultiHeader, MultiResult};
 use crate::wire::op::OpCode;
 use crate::wire::request::{AuthRequest, SetWatchesRequest};
 use crate::wire::response::{put_header_reply, put_reply};
-use crate::wire::stat::Stat;
-use crate::wire::watch_event::{EventType, put_event_frame};
+use crate::wire::watch_event::put_event_frame;
 
 /// Far beyond what anything here takes.
 const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -35,7 +31,9 @@ impl Peer {
         let stream = loop {
             match listener.accept() {
                 Ok((stream, _)) => break stream,
-                Err(error) => assert!(error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline, "{error}"),
+                Err(error) => {
+                    assert!(error.kind() == io::ErrorKind::WouldBlock && Instant::now() < deadline, "{error}")
+                }
             }
             thread::sleep(Duration::from_millis(5));
         };
@@ -105,13 +103,8 @@ fn serve(script: impl FnOnce(TcpListener) + Send + 'static) -> (HostPort, thread
 
 fn client(host: &HostPort, chroot: &str) -> (Client, Receiver<Event>) {
     let (sender, events) = mpsc::channel();
-    let sender = Mutex::new(sender);
-    let connect = ConnectString { hosts: vec![host.clone()], chroot: chroot.to_owned() };
-    let listener: Listener = Arc::new(move |event: &Event| {
-        let _ = sender.lock().expect("no panic").send(event.clone());
-    });
-    let options = Options { listener: Some(listener), ..Options::new(connect) };
-    (Client::start(options).expect("a thread"), events)
+    let builder = Client::builder(&format!("{host}{chroot}")).listener(move |event| drop(sender.send(event.clone())));
+    (builder.connect_in_background().expect("a thread"), events)
 }
 
 fn next(events: &Receiver<Event>) -> Event {
@@ -161,19 +154,21 @@ fn a_lost_connection_goes_on_with_the_session_the_identities_and_the_watches() {
         peer.send(&out);
     });
     let (client, events) = client(&host, "/app");
-    assert_eq!(next(&events).state, Event::SYNC_CONNECTED);
+    assert_eq!(next(&events), Event::Connection(ConnectionState::Connected));
     client.add_auth("digest", b"u:p").expect("the server accepts it");
-    assert_eq!(client.get_data("/a", true).expect("an answer").0.as_deref(), Some(&b"one"[..]));
-    let lost = client.delete("/a", -1).expect_err("the connection is lost");
-    assert_eq!(lost, Error::keeper(ErrorCode::CONNECTION_LOSS, Some("/a")));
-    assert_eq!(next(&events).state, Event::DISCONNECTED);
-    assert_eq!(next(&events).state, Event::SYNC_CONNECTED);
-    let event = next(&events);
-    assert_eq!((event.event, event.path.as_deref()), (EventType::NodeDataChanged as i32, Some("/a")));
-    assert_eq!(client.session(), SessionId(7));
+    let (data, _, watch) = client.get_and_watch("/a").expect("an answer");
+    assert_eq!(data, b"one");
+    let lost = client.delete("/a", None).expect_err("the connection is lost");
+    assert_eq!(lost, Error::new("delete", Some("/a"), ErrorCode::CONNECTION_LOSS));
+    assert_eq!(next(&events), Event::Connection(ConnectionState::Connecting));
+    assert_eq!(next(&events), Event::Connection(ConnectionState::Connected));
+    let event = WatchEvent { kind: EventType::NodeDataChanged, path: "/a".to_owned(), zxid: Some(Zxid(6)) };
+    assert_eq!(next(&events), Event::Watch(event.clone()));
+    assert_eq!(watch.collect::<Vec<_>>(), [event]);
+    assert_eq!(client.session_id(), SessionId(7));
     client.close();
-    assert_eq!(next(&events).state, Event::CLOSED);
-    let refused = client.exists("/a", false).expect_err("closed");
+    assert_eq!(next(&events), Event::Connection(ConnectionState::Closed));
+    let refused = client.exists("/a").expect_err("closed");
     assert_eq!(refused.code(), Some(ErrorCode::SESSION_EXPIRED));
     server.join().expect("the script went through");
 }
@@ -196,12 +191,12 @@ fn events_come_before_the_answers_behind_them() {
         peer.0.read_to_end(&mut rest).expect("the client hangs up");
     });
     let (client, events) = client(&host, "");
-    assert_eq!(next(&events).state, Event::SYNC_CONNECTED);
-    let created = client.create("/a", None, &AclList::OPEN, CreateMode::Persistent);
+    assert_eq!(next(&events), Event::Connection(ConnectionState::Connected));
+    let created = client.create_with("/a", None, CreateMode::Persistent, &AclList::OPEN);
     assert_eq!(created.as_deref(), Ok("/a"));
     let event = events.try_recv().expect("the event was told of before");
-    assert_eq!(event.event, EventType::NodeCreated as i32);
-    assert_eq!(next(&events).state, Event::DISCONNECTED);
+    assert!(matches!(event, Event::Watch(WatchEvent { kind: EventType::NodeCreated, .. })));
+    assert_eq!(next(&events), Event::Connection(ConnectionState::Connecting));
     drop(client);
     server.join().expect("the script went through");
 }
@@ -213,8 +208,8 @@ fn an_expired_session_is_the_end() {
         Peer::accept(&listener).handshake(0, 0);
     });
     let (client, events) = client(&host, "");
-    for state in [Event::SYNC_CONNECTED, Event::DISCONNECTED, Event::EXPIRED] {
-        assert_eq!(next(&events).state, state);
+    for state in [ConnectionState::Connected, ConnectionState::Connecting, ConnectionState::Expired] {
+        assert_eq!(next(&events), Event::Connection(state));
     }
     assert_eq!(client.state(), ConnectionState::Expired);
     assert_eq!(client.sync("/").map_err(|error| error.code()), Err(Some(ErrorCode::SESSION_EXPIRED)));
@@ -232,9 +227,9 @@ fn refused_credentials_are_the_end() {
         peer.send(&out);
     });
     let (client, events) = client(&host, "");
-    assert_eq!(next(&events).state, Event::SYNC_CONNECTED);
+    assert_eq!(next(&events), Event::Connection(ConnectionState::Connected));
     assert_eq!(client.add_auth("nope", b"").map_err(|error| error.code()), Err(Some(ErrorCode::AUTH_FAILED)));
-    assert_eq!(next(&events).state, Event::AUTH_FAILED);
+    assert_eq!(next(&events), Event::Connection(ConnectionState::AuthFailed));
     assert!(!client.state().is_alive());
     server.join().expect("the script went through");
 }
@@ -245,37 +240,38 @@ fn requests_without_a_server_end() {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
     let host = HostPort { host: "127.0.0.1".to_owned(), port };
     let (client, _events) = client(&host, "");
-    let error = client.get_children("/", false).expect_err("nobody is there");
-    assert_eq!(error.to_string(), format!("cannot connect to 127.0.0.1:{port}: connection refused"));
+    let error = client.children("/").expect_err("nobody is there");
+    assert_eq!(error.to_string(), format!("children / failed: cannot connect to 127.0.0.1:{port}: connection refused"));
     assert_eq!(error.code(), Some(ErrorCode::CONNECTION_LOSS));
     assert!(client.state().is_alive());
-    assert!(matches!(client.delete("a", -1), Err(Error::InvalidPath(_))));
+    assert!(matches!(client.delete("a", None).expect_err("invalid").kind(), ErrorKind::InvalidPath(_)));
+    let error = Client::builder(&host.to_string()).connect_timeout(Duration::ZERO).connect().expect_err("no server");
+    assert_eq!(error.to_string(), format!("connect failed: cannot connect to {host}: connection refused"));
 }
 
 #[test]
-fn a_pipeline_reads_many_answers() {
+fn many_requests_are_in_flight_at_once() {
     let (host, server) = serve(|listener| {
         let mut peer = Peer::accept(&listener);
         peer.handshake(3, 30_000);
         let mut out = Vec::new();
         for number in 0..100 {
-            let (xid, _) = peer.expect(OpCode::WHO_AM_I);
+            let (xid, _) = peer.expect(OpCode::MULTI);
             assert_eq!(xid, Xid(number + 1));
-            put_reply(&mut out, xid, Zxid(1), |out| out.put_i32(0));
+            put_reply(&mut out, xid, Zxid(1), |out| {
+                MultiResult::Check.encode(out);
+                MultiHeader::END.encode(out);
+            });
         }
         put_event_frame(&mut out, EventType::NodeDeleted, "/x", Zxid(2));
         peer.send(&out);
     });
-    let mut pipe = Pipeline::connect(&host, None, Duration::from_secs(30), None).expect("a session");
-    assert_eq!(pipe.session().0, SessionId(3));
-    (0..100).for_each(|_| {
-        pipe.push(OpCode::WHO_AM_I, |_| {});
-    });
-    pipe.send().expect("the server listens");
-    let mut answers = 0;
-    while pipe.outstanding() > 0 {
-        answers += pipe.receive(|header, _| assert_eq!(header.err, ErrorCode::OK)).expect("answers come");
+    let (client, _events) = client(&host, "");
+    let ops = [Op::check("/x", None)];
+    let pending: Vec<_> = (0..100).map(|_| client.submit_multi(&ops).expect("submitted")).collect();
+    for multi in pending {
+        assert_eq!(multi.wait(), Ok(vec![MultiOutcome::Checked]));
     }
-    assert_eq!(answers, 100);
+    assert_eq!(client.session_id(), SessionId(3));
     server.join().expect("the script went through");
 }

@@ -1,31 +1,12 @@
 //! The connect string: `host:port,host:port/chroot` (Apache's `ConnectStringParser`).
 
-use std::fmt;
-
-use super::error::Error;
-use super::path;
+use super::error::{Error, ErrorKind};
+use crate::quorum::HostPort;
+use crate::wire::create_mode::CreateMode;
+use crate::wire::path::{self, InvalidPath};
 
 /// ZooKeeper's default client port.
 const PORT_DEFAULT: u16 = 2181;
-
-/// A server to try.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct HostPort {
-    /// A name or an address, without brackets.
-    pub host: String,
-    /// Its client port.
-    pub port: u16,
-}
-
-impl fmt::Display for HostPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
-    }
-}
 
 /// The servers to connect to, and the client's chroot.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,6 +20,10 @@ pub struct ConnectString {
 impl ConnectString {
     /// Parses `host:port,host:port/chroot`. Ports and chroot are optional.
     pub fn parse(text: &str) -> Result<Self, Error> {
+        Self::parse_parts(text).map_err(|kind| Error::new("connect", None, kind))
+    }
+
+    fn parse_parts(text: &str) -> Result<Self, ErrorKind> {
         let (hosts, chroot) = text.find('/').map_or((text, ""), |at| text.split_at(at));
         let chroot = if chroot == "/" { "" } else { chroot };
         if !chroot.is_empty() {
@@ -51,14 +36,44 @@ impl ConnectString {
             .map(parse_host)
             .collect::<Result<_, _>>()?;
         if hosts.is_empty() {
-            return Err(Error::ConnectString("A HostProvider may not be empty!".to_owned()));
+            return Err(ErrorKind::InvalidConnectString("A HostProvider may not be empty!".to_owned()));
         }
         Ok(Self { hosts, chroot: chroot.to_owned() })
     }
+
+    /// Validates `path`, and prepends the chroot.
+    pub(super) fn server_path(&self, path: &str) -> Result<String, InvalidPath> {
+        path::validate(path).map(|()| self.prepend_chroot(path))
+    }
+
+    /// Like [`server_path`](Self::server_path). `/a/` is valid for a sequential znode, because the server appends a number.
+    pub(super) fn server_path_for_create(&self, path: &str, mode: CreateMode) -> Result<String, InvalidPath> {
+        if mode.is_sequential() {
+            path::validate(&format!("{path}1")).map(|()| self.prepend_chroot(path))
+        } else {
+            self.server_path(path)
+        }
+    }
+
+    fn prepend_chroot(&self, path: &str) -> String {
+        match path {
+            "/" if !self.chroot.is_empty() => self.chroot.clone(),
+            _ => format!("{}{path}", self.chroot),
+        }
+    }
+
+    /// Strips the chroot.
+    pub(super) fn client_path<'a>(&self, path: &'a str) -> &'a str {
+        match path.strip_prefix(&self.chroot) {
+            Some("") => "/",
+            Some(rest) if rest.starts_with('/') => rest,
+            _ => path,
+        }
+    }
 }
 
-fn parse_host(text: &str) -> Result<HostPort, Error> {
-    let bad = || Error::ConnectString(format!("invalid host:port: {text}"));
+fn parse_host(text: &str) -> Result<HostPort, ErrorKind> {
+    let bad = || ErrorKind::InvalidConnectString(format!("invalid host:port: {text}"));
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {
             let (host, rest) = rest.split_once(']').ok_or_else(bad)?;

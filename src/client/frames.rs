@@ -1,19 +1,52 @@
-//! Splits a byte stream into frames.
+//! Framing: writes requests as frames, and splits a byte stream into frames. The load generator shares these functions.
 
 use std::io::{self, ErrorKind, Read};
+
+use crate::wire::header::{RequestHeader, Xid};
+use crate::wire::jute::put_frame;
+use crate::wire::op::OpCode;
 
 /// Maximum length of a frame from a server. A longer one means that the stream is not ZooKeeper's protocol.
 ///
 /// The limit is above any sensible `jute.maxbuffer` (1 MiB by default), because responses such as long child lists can
 /// exceed that.
-pub const FRAME_LEN_MAX: usize = 256 << 20;
+const FRAME_LEN_MAX: usize = 256 << 20;
 
 /// How much one read asks for.
 const READ_LEN: usize = 64 << 10;
 
+/// Appends the frame of a request whose body `encode` writes.
+pub(crate) fn put_request(out: &mut Vec<u8>, xid: Xid, op: OpCode, encode: impl FnOnce(&mut Vec<u8>)) {
+    put_frame(out, |out| {
+        RequestHeader { xid, op }.encode(out);
+        encode(out);
+    });
+}
+
+pub(crate) fn put_ping(out: &mut Vec<u8>) {
+    put_request(out, Xid::PING, OpCode::PING, |_| {});
+}
+
+/// Wraps around to 1, because negative xids are reserved.
+#[inline]
+pub(crate) const fn next_xid(xid: i32) -> i32 {
+    match xid.checked_add(1) {
+        Some(next) => next,
+        None => 1,
+    }
+}
+
+/// Returns the payload of the first frame in `bytes`, if it is complete. The frame is 4 bytes longer than its payload.
+#[inline]
+pub(crate) fn first_frame(bytes: &[u8]) -> Result<Option<&[u8]>, &'static str> {
+    let Some((len, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
+    let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= FRAME_LEN_MAX);
+    Ok(rest.get(..len.ok_or("invalid frame length")?))
+}
+
 /// Buffers received bytes until they are read as frames.
 #[derive(Debug, Default)]
-pub struct FrameReader {
+pub(super) struct FrameReader {
     buffer: Vec<u8>,
     /// Where the first unread frame starts.
     start: usize,
@@ -22,13 +55,8 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// Creates an empty reader.
-    pub const fn new() -> Self {
-        Self { buffer: Vec::new(), start: 0, end: 0 }
-    }
-
     /// Reads once from `stream`. `Ok(0)` means end of stream. A read timeout is returned as an error.
-    pub fn fill(&mut self, stream: &mut impl Read) -> io::Result<usize> {
+    pub(super) fn fill(&mut self, stream: &mut impl Read) -> io::Result<usize> {
         if self.start > 0 && (self.start == self.end || self.buffer.len() - self.end < READ_LEN) {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
@@ -44,23 +72,18 @@ impl FrameReader {
     }
 
     /// Returns the payload of the next frame, if it is complete.
-    pub fn next_frame(&mut self) -> io::Result<Option<&[u8]>> {
-        let Some(len) = self.buffer[self.start..self.end].first_chunk::<4>() else { return Ok(None) };
-        let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= FRAME_LEN_MAX);
-        let len = len.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "invalid frame length"))?;
-        let body = self.start + 4;
-        if self.end - body < len {
-            return Ok(None);
-        }
-        self.start = body + len;
-        Ok(Some(&self.buffer[body..body + len]))
+    pub(super) fn next_frame(&mut self) -> io::Result<Option<&[u8]>> {
+        let frame = first_frame(&self.buffer[self.start..self.end])
+            .map_err(|problem| io::Error::new(ErrorKind::InvalidData, problem))?;
+        self.start += frame.map_or(0, |payload| 4 + payload.len());
+        Ok(frame)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::jute::{Put, put_frame};
+    use crate::wire::jute::Put;
 
     /// Gives its bytes `step` at a time.
     struct Dripping<'a> {
@@ -85,7 +108,7 @@ mod tests {
         payloads.iter().for_each(|payload| put_frame(&mut bytes, |out| out.put_bytes(payload)));
         for step in [1, 3, 1000, usize::MAX] {
             let mut stream = Dripping { bytes: &bytes, step };
-            let mut frames = FrameReader::new();
+            let mut frames = FrameReader::default();
             let mut came = Vec::new();
             while frames.fill(&mut stream).expect("a slice does not fail") > 0 {
                 while let Some(frame) = frames.next_frame().expect("good lengths") {
@@ -97,10 +120,15 @@ mod tests {
     }
 
     #[test]
+    fn xids_stay_positive() {
+        assert_eq!((next_xid(0), next_xid(i32::MAX)), (1, 1));
+    }
+
+    #[test]
     fn absurd_lengths_are_errors() {
         for len in [-1, i32::MAX] {
             let bytes = len.to_be_bytes();
-            let mut frames = FrameReader::new();
+            let mut frames = FrameReader::default();
             frames.fill(&mut &bytes[..]).expect("a slice does not fail");
             assert!(frames.next_frame().is_err());
         }

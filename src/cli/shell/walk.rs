@@ -1,0 +1,57 @@
+//! Traversal of a subtree.
+
+use super::failure::Failure;
+use crate::client::{Client, Error, ErrorCode, Stat};
+
+/// All znodes at and below `root`, parents before their children.
+pub(super) fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, Failure> {
+    let mut tree = vec![root.to_owned()];
+    let mut next = 0;
+    while next < tree.len() {
+        let path = tree[next].clone();
+        next += 1;
+        let children = client.children(&path)?;
+        tree.extend(children.iter().map(|child| join(&path, child)));
+    }
+    Ok(tree)
+}
+
+/// Visits `root` and its descendants: a znode, all its children in order, then the subtree of each child. Skips znodes
+/// that are deleted meanwhile.
+pub(super) fn depth_first(
+    client: &Client,
+    root: &str,
+    watch: bool,
+    visit: &mut dyn FnMut(&str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    client.get_nullable(root, watch)?;
+    visit(root)?;
+    // Znodes whose children still have to be listed, with the next one on top.
+    let mut stack = vec![root.to_owned()];
+    while let Some(path) = stack.pop() {
+        let mut children = match list_children(client, &path, watch) {
+            Ok((children, _)) => children,
+            Err(error) if error.code() == Some(ErrorCode::NO_NODE) => continue,
+            Err(error) => return Err(error.into()),
+        };
+        children.sort();
+        let children: Vec<String> = children.iter().map(|child| join(&path, child)).collect();
+        children.iter().try_for_each(|child| visit(child))?;
+        stack.extend(children.into_iter().rev());
+    }
+    Ok(())
+}
+
+/// The path of a child.
+pub(super) fn join(parent: &str, child: &str) -> String {
+    if parent == "/" { format!("/{child}") } else { format!("{parent}/{child}") }
+}
+
+/// With `watch`, the client's listener prints the next change.
+pub(super) fn list_children(client: &Client, path: &str, watch: bool) -> Result<(Vec<String>, Stat), Error> {
+    if watch {
+        client.children_and_watch(path).map(|(children, stat, _)| (children, stat))
+    } else {
+        client.children_and_stat(path)
+    }
+}

@@ -1,0 +1,235 @@
+//! The state that callers share with the background thread.
+//!
+//! Lock order: the writer, then the state. The background thread never waits for the writer while it reads. It
+//! therefore keeps reading responses even if a caller is blocked in a write.
+
+use std::collections::VecDeque;
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tracing::debug;
+
+use super::connect_string::ConnectString;
+use super::error::ErrorKind;
+use super::event::{ConnectionState, Event};
+use super::frames::put_request;
+use super::handshake::Credentials;
+use super::stream::Stream;
+use super::watches::{NewWatch, Watches};
+use crate::ids::Zxid;
+use crate::tls::Connector;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::header::Xid;
+use crate::wire::op::OpCode;
+use crate::wire::request::AuthRequest;
+
+type Listener = Arc<dyn Fn(&Event) + Send + Sync>;
+
+/// The methods of [`Builder`](super::Builder) describe these fields.
+#[derive(Clone)]
+pub(super) struct Options {
+    pub(super) session_timeout: Duration,
+    pub(super) request_timeout: Option<Duration>,
+    pub(super) retry_pause: Duration,
+    pub(super) allow_read_only: bool,
+    pub(super) tls: Option<Connector>,
+    pub(super) listener: Option<Listener>,
+}
+
+#[derive(Clone)]
+pub(super) struct Identity {
+    pub(super) scheme: String,
+    pub(super) credentials: Vec<u8>,
+}
+
+impl Identity {
+    /// Appends the frame of its `auth` request.
+    pub(super) fn put_request(&self, out: &mut Vec<u8>) {
+        let request = AuthRequest { kind: 0, scheme: self.scheme.as_str().into(), auth: Some(&self.credentials) };
+        put_request(out, Xid::AUTH, OpCode::AUTH, |out| request.encode(out));
+    }
+}
+
+/// The body of a successful response, or the reason for the failure.
+pub(super) type Response = Result<Vec<u8>, ErrorKind>;
+
+/// A request that waits for its response.
+pub(super) struct Pending {
+    pub(super) xid: Xid,
+    pub(super) op: OpCode,
+    pub(super) watch: Option<NewWatch>,
+    pub(super) caller: Sender<Response>,
+}
+
+/// The connection's writing half.
+pub(super) struct Writer {
+    stream: Stream,
+    last_send: Instant,
+}
+
+impl Writer {
+    pub(super) fn new(stream: Stream) -> Self {
+        Self { stream, last_send: Instant::now() }
+    }
+
+    /// Sends complete frames. On error, shuts the socket down, so that the reader notices and fails all pending
+    /// requests.
+    pub(super) fn send(&mut self, frames: &[u8]) {
+        self.last_send = Instant::now();
+        if let Err(error) = self.stream.write_all(frames) {
+            debug!(target: "client", %error, "cannot send request, closing connection");
+            let _ = self.stream.socket().shutdown(Shutdown::Both);
+        }
+    }
+
+    pub(super) fn idle_time(&self) -> Duration {
+        self.last_send.elapsed()
+    }
+}
+
+/// Where the background thread blocks, which decides how to stop it.
+pub(super) enum Activity {
+    /// It waits on the condition variable, or does not block.
+    Idle,
+    /// It resolves a name or connects. Only its timeout can end that.
+    Dialing,
+    /// It reads from this socket. A shutdown interrupts it.
+    Reading(Arc<TcpStream>),
+}
+
+pub(super) struct State {
+    pub(super) connection: ConnectionState,
+    pub(super) activity: Activity,
+    pub(super) credentials: Credentials,
+    /// The session timeout that the server granted.
+    pub(super) timeout: Duration,
+    pub(super) last_zxid: Zxid,
+    pub(super) last_xid: i32,
+    /// In the order of their xids, which is the order of the responses.
+    pub(super) pending: VecDeque<Pending>,
+    /// The frames of pending requests that were submitted while disconnected.
+    pub(super) unsent: Vec<u8>,
+    /// All identities, to be sent again on each connection.
+    pub(super) identities: Vec<Identity>,
+    /// Callers waiting for `auth` responses; `None` for identities resent after a reconnect.
+    pub(super) pending_auths: VecDeque<Option<Sender<Response>>>,
+    pub(super) watches: Watches,
+    pub(super) is_closing: bool,
+    /// Why no server could be reached in the last pass over the server list; empty while there is a connection.
+    pub(super) unreachable: Vec<String>,
+}
+
+impl State {
+    /// The error for a request that cannot complete in the current state.
+    pub(super) fn failure(&self) -> ErrorKind {
+        match self.connection {
+            ConnectionState::Connecting if !self.unreachable.is_empty() => {
+                ErrorKind::Unreachable(self.unreachable.join("; "))
+            }
+            ConnectionState::Connecting | ConnectionState::Connected | ConnectionState::ConnectedReadOnly => {
+                ErrorCode::CONNECTION_LOSS.into()
+            }
+            ConnectionState::Expired | ConnectionState::Closed => ErrorCode::SESSION_EXPIRED.into(),
+            ConnectionState::AuthFailed => ErrorCode::AUTH_FAILED.into(),
+        }
+    }
+}
+
+pub(super) struct Shared {
+    pub(super) servers: ConnectString,
+    pub(super) options: Options,
+    writer: Mutex<Option<Writer>>,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+impl Shared {
+    pub(super) fn new(servers: ConnectString, options: Options, identities: Vec<Identity>) -> Self {
+        let state = State {
+            connection: ConnectionState::Connecting,
+            activity: Activity::Idle,
+            credentials: Credentials::NONE,
+            timeout: options.session_timeout,
+            last_zxid: Zxid::ZERO,
+            last_xid: 0,
+            pending: VecDeque::new(),
+            unsent: Vec::new(),
+            identities,
+            pending_auths: VecDeque::new(),
+            watches: Watches::default(),
+            is_closing: false,
+            unreachable: Vec::new(),
+        };
+        Self { servers, options, writer: Mutex::new(None), state: Mutex::new(state), changed: Condvar::new() }
+    }
+
+    pub(super) fn writer(&self) -> MutexGuard<'_, Option<Writer>> {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns `None` while another thread writes.
+    pub(super) fn try_writer(&self) -> Option<MutexGuard<'_, Option<Writer>>> {
+        self.writer.try_lock().ok()
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Blocks while `condition` holds, for at most `timeout`.
+    pub(super) fn wait_while(
+        &self,
+        timeout: Option<Duration>,
+        condition: impl Fn(&State) -> bool,
+    ) -> MutexGuard<'_, State> {
+        let condition = |state: &mut State| condition(state);
+        match timeout {
+            None => self.changed.wait_while(self.state(), condition).unwrap_or_else(PoisonError::into_inner),
+            Some(timeout) => {
+                let waited = self.changed.wait_timeout_while(self.state(), timeout, condition);
+                waited.unwrap_or_else(PoisonError::into_inner).0
+            }
+        }
+    }
+
+    /// Wakes the threads in [`wait_while`](Self::wait_while).
+    pub(super) fn wake_waiters(&self) {
+        self.changed.notify_all();
+    }
+
+    pub(super) fn notify_listener(&self, event: &Event) {
+        if let Some(listener) = &self.options.listener {
+            listener(event);
+        }
+    }
+
+    /// Enters the final state `connection`, unless the client is already in a final state. Ends all requests and
+    /// watches, and makes the background thread exit.
+    pub(super) fn end(&self, connection: ConnectionState) {
+        let mut state = self.state();
+        if state.connection.is_alive() {
+            state.connection = connection;
+        }
+        state.watches = Watches::default();
+        if let Activity::Reading(socket) = &state.activity {
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+        self.fail_pending(state);
+    }
+
+    /// Fails all pending requests with the error for `state`.
+    pub(super) fn fail_pending(&self, mut state: MutexGuard<'_, State>) {
+        let failure = state.failure();
+        let State { unsent, pending, pending_auths, .. } = &mut *state;
+        unsent.clear();
+        for caller in pending.drain(..).map(|request| request.caller).chain(pending_auths.drain(..).flatten()) {
+            // The caller may have stopped waiting.
+            let _ = caller.send(Err(failure.clone()));
+        }
+        drop(state);
+        self.wake_waiters();
+    }
+}

@@ -1,0 +1,147 @@
+//! The rules for znode paths (Apache's `PathUtils.validatePath`), for both server and client.
+
+use thiserror::Error;
+
+/// Why a path is invalid. The messages match Apache's, because scripts rely on them.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{0}")]
+pub struct InvalidPath(String);
+
+/// Whether `path` is well formed: it has a leading slash, no trailing slash, no empty, `.` or `..` component, and no
+/// unprintable character.
+#[inline]
+pub fn is_valid(path: &str) -> bool {
+    let bytes = path.as_bytes();
+    if bytes == b"/" {
+        return true;
+    }
+    // Fast path: every write runs this and nearly all paths are ASCII, so check many bytes at once.
+    let is_plain = bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    bytes.first() == Some(&b'/')
+        && (is_plain || path.chars().all(is_allowed))
+        && bytes.iter().enumerate().all(|(at, byte)| *byte != b'/' || begins_name(&bytes[at + 1..]))
+}
+
+/// Whether the bytes after a slash start with a valid name: not empty, `.` or `..`.
+const fn begins_name(rest: &[u8]) -> bool {
+    !matches!(rest, [] | [b'/', ..] | [b'.'] | [b'.', b'/', ..] | [b'.', b'.'] | [b'.', b'.', b'/', ..])
+}
+
+/// The characters that Apache accepts. It checks UTF-16 units and rejects surrogates, which excludes everything outside
+/// the Basic Multilingual Plane.
+const fn is_allowed(c: char) -> bool {
+    matches!(c, '\u{20}'..='\u{7e}' | '\u{a0}'..='\u{d7ff}' | '\u{f900}'..='\u{ffef}')
+}
+
+/// Like [`is_valid`], but explains the first problem.
+pub fn validate(path: &str) -> Result<(), InvalidPath> {
+    let message = if is_valid(path) {
+        return Ok(());
+    } else if path.is_empty() {
+        "Path length must be > 0".to_owned()
+    } else if !path.starts_with('/') {
+        "Path must start with / character".to_owned()
+    } else if let Some((reason, at)) = first_bad_name(path).filter(|_| !path.ends_with('/')) {
+        format!("Invalid path string \"{path}\" caused by {reason} @{at}")
+    } else {
+        "Path must not end with / character".to_owned()
+    };
+    Err(InvalidPath(message))
+}
+
+/// Returns the first problem in an absolute path, and its position. Java counts UTF-16 units, and every allowed
+/// character is one unit.
+fn first_bad_name(path: &str) -> Option<(&'static str, usize)> {
+    let mut at = 1;
+    for name in path[1..].split('/') {
+        if let Some((offset, c)) = name.chars().enumerate().find(|(_, c)| !is_allowed(*c)) {
+            return Some((if c == '\0' { "null character not allowed" } else { "invalid character" }, at + offset));
+        }
+        match name {
+            "" => return Some(("empty node name specified", at)),
+            "." | ".." => return Some(("relative paths not allowed", at + name.len() - 1)),
+            _ => at += name.chars().count() + 1,
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_utils_validate_path() {
+        for path in
+            ["/", "/a", "/a/b", "/a b", "/.a", "/a.", "/...", "/a..b", "/a./b", "/\u{a0}", "/ü/ß", "/中", "/\u{ffef}"]
+        {
+            assert!(is_valid(path), "{path:?}");
+        }
+        let bad = [
+            "",
+            "a",
+            "a/b",
+            "//",
+            "/a/",
+            "/a//b",
+            "/.",
+            "/..",
+            "/./a",
+            "/a/.",
+            "/a/..",
+            "/a/../b",
+            "/a\0",
+            "/\u{1}",
+            "/\u{1f}",
+            "/\u{7f}",
+            "/\u{9f}",
+            "/\u{e000}",
+            "/\u{f8ff}",
+            "/\u{fff0}",
+            "/\u{fffd}",
+            "/\u{1F600}",
+        ];
+        for path in bad {
+            assert!(!is_valid(path), "{path:?}");
+        }
+    }
+
+    #[test]
+    fn paths_are_valid_if_each_name_is() {
+        const LETTERS: [&str; 6] = ["/", ".", "a", "~", "\u{7f}", "é"];
+        let mut valid = 0;
+        for number in 0..6_usize.pow(6) {
+            let path: String = (0..6).map(|at| LETTERS[number / 6_usize.pow(at) % 6]).collect();
+            let is_name = |name: &str| !["", ".", ".."].contains(&name) && name.chars().all(is_allowed);
+            let expected = path.strip_prefix('/').is_some_and(|names| names.split('/').all(is_name));
+            assert_eq!(is_valid(&path), expected, "{path:?}");
+            valid += usize::from(expected);
+        }
+        assert!(valid > 1000, "{valid}");
+    }
+
+    #[test]
+    fn good_paths_pass() {
+        for path in ["/", "/a", "/a/b.c", "/..a/b..", "/...", "/\u{e4}/\u{4e2d}"] {
+            assert_eq!(validate(path), Ok(()), "{path}");
+        }
+    }
+
+    #[test]
+    fn bad_paths_are_told_why_and_where() {
+        let cases = [
+            ("", "Path length must be > 0"),
+            ("a", "Path must start with / character"),
+            ("/a/", "Path must not end with / character"),
+            ("/a//b", "Invalid path string \"/a//b\" caused by empty node name specified @3"),
+            ("/a/../b", "Invalid path string \"/a/../b\" caused by relative paths not allowed @4"),
+            ("/./b", "Invalid path string \"/./b\" caused by relative paths not allowed @1"),
+            ("/a\u{1}", "Invalid path string \"/a\u{1}\" caused by invalid character @2"),
+            ("/\u{0}", "Invalid path string \"/\u{0}\" caused by null character not allowed @1"),
+            ("/a/\u{1f600}", "Invalid path string \"/a/\u{1f600}\" caused by invalid character @3"),
+        ];
+        for (path, message) in cases {
+            assert_eq!(validate(path), Err(InvalidPath(message.to_owned())));
+        }
+    }
+}
