@@ -3,7 +3,8 @@
 use std::fmt::Display;
 use std::io;
 
-use super::run::{Failure, folders};
+use super::failure::Failure;
+use super::summary::folders;
 use super::{EXIT_DATA, EXIT_FAILED};
 use crate::config::Config;
 use crate::rt::listener::BindError;

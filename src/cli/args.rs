@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench::BenchArgs;
+use super::setting::parse_setting;
 use super::shell::ShellArgs;
 use crate::ids::Zxid;
 
@@ -268,14 +269,6 @@ pub(super) struct ConfigArgs {
     /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value.
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(super) settings: Vec<(String, String)>,
-}
-
-/// Reads `KEY=VALUE`.
-pub(super) fn parse_setting(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("write it as KEY=VALUE".to_owned()),
-    }
 }
 
 impl RunArgs {

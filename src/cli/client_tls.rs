@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::args::parse_setting;
+use super::setting::parse_setting;
 use crate::config::{ClientSource, PRIVATE_KEY, client_tls};
 use crate::tls::Connector;
 

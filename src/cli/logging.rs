@@ -185,3 +185,9 @@ impl Write for Line {
         Ok(())
     }
 }
+
+/// Writes to standard output. Errors are ignored, because a closed output must not stop the server.
+pub(super) fn say(text: &str) {
+    let mut out = io::stdout().lock();
+    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+}

@@ -1,30 +1,21 @@
 //! `zoo-server run`: server startup and shutdown.
 
 use std::backtrace::Backtrace;
-use std::fmt::{Display, Write as _};
-use std::io::{self, Write as _};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use super::advice;
 use super::args::RunArgs;
-use super::logging;
-use super::machine;
-use super::takeover;
-use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, complain};
-use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
-use crate::config::{self, Config, ConfigError, ErrorKind, Source, Start};
-use crate::rt::faulty::Fault;
+use super::configure::{load, log_notices, server_options};
+use super::failure::Failure;
+use super::logging::{self, complain, say};
+use super::summary::{banner, check_text, folders, json_banner};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, takeover};
+use crate::admin::version::VERSION;
+use crate::config::{self, Config};
+use crate::rt::limits;
 use crate::rt::signal::{self, Signal};
-use crate::rt::{clock, limits};
 use crate::server::node::Server;
-use crate::server::options::Options;
-
-/// Injects disk faults for tests of whole processes: `write:N`, `sync:N`, `full:N` or `panic:N`.
-const FAULT_VARIABLE: &str = "ZOO_FAULT";
 
 /// Runs the server until it is stopped or fails.
 pub(super) fn run(args: &RunArgs) -> ExitCode {
@@ -53,64 +44,6 @@ fn end_with_any_panic() {
         logging::flush();
         std::process::exit(i32::from(EXIT_FAILED));
     }));
-}
-
-/// A startup error and its exit code.
-pub(super) struct Failure {
-    /// Must make sense without the other fields.
-    problem: String,
-    place: Option<String>,
-    advice: Option<String>,
-    pub(super) code: u8,
-}
-
-impl Failure {
-    pub(super) fn new(code: u8, problem: impl Display, place: Option<&dyn Display>, advice: Option<&str>) -> Self {
-        let place = place.map(|place| place.to_string());
-        Self { problem: problem.to_string(), place, advice: advice.map(str::to_owned), code }
-    }
-
-    /// Formats the problem, the location and the advice on separate lines.
-    fn text(&self) -> String {
-        let mut text = format!("zoo-server: {}", self.problem);
-        if let Some(place) = &self.place {
-            let _ = write!(text, "\n  where:      {place}");
-        }
-        if let Some(advice) = &self.advice {
-            let _ = write!(text, "\n  what to do: {advice}");
-        }
-        text
-    }
-
-    pub(super) fn complain(&self) {
-        if !logging::is_json() {
-            return complain(self.text());
-        }
-        let parts = [("where", &self.place), ("what_to_do", &self.advice)];
-        let fields: Vec<_> = parts.into_iter().filter_map(|(name, part)| Some((name, part.clone()?))).collect();
-        logging::complain_with(&self.problem, &fields);
-    }
-}
-
-impl From<ConfigError> for Failure {
-    fn from(error: ConfigError) -> Self {
-        let code = match error.kind {
-            ErrorKind::DataFolder => EXIT_DATA,
-            _ => EXIT_CONFIG,
-        };
-        let place = error.place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();
-        let key = error.key.as_ref().map(|key| format!("{key}: ")).unwrap_or_default();
-        let problem = format!("{place}{key}{}", error.problem);
-        let place = error.place.as_ref().map(|place| place as &dyn Display);
-        Self::new(code, problem, place, Some(&error.advice))
-    }
-}
-
-/// Warns about unknown and ignored keys.
-pub(super) fn log_notices(config: &Config) {
-    for line in config.notices.lines() {
-        tracing::warn!(target: "server", "{line}");
-    }
 }
 
 /// Returns the running server and its banner, or `None` with `--check`.
@@ -155,26 +88,6 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     Ok(Some((server, banner)))
 }
 
-/// Loads the configuration, including JVM flags from the environment.
-pub(super) fn load(source: &Source, settings: &[(String, String)]) -> Result<Config, ConfigError> {
-    let text = |text: std::ffi::OsString| text.into_string().ok();
-    let environment = std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect();
-    config::load_with_environment(source, &environment, settings, &machine::machine())
-}
-
-/// The options of the server, from its configuration.
-pub(super) fn server_options(config: &Config) -> Result<Options, Failure> {
-    let random = || machine::random().map_err(|error| Failure::new(EXIT_FAILED, error, Some(&"/dev/urandom"), None));
-    let mut options = config.server_options(&Start {
-        now: clock::now(),
-        random: [random()?, random()?, random()?],
-        environment: machine::environment(),
-        has_ipv6: Path::new("/proc/net/if_inet6").exists(),
-    });
-    options.fault = fault()?;
-    Ok(options)
-}
-
 /// Threads reserve address space that they do not use. With less than this the server fails at its first connections, if it starts at all.
 const ADDRESS_SPACE_MIN: u64 = 512 << 20;
 
@@ -209,17 +122,6 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
     }
     let advice = "correct or remove them, or accept them with --allow-unknown-keys";
     Err(Failure::new(EXIT_FAILED, format!("unknown keys: {}", unknown.join(", ")), None, Some(advice)))
-}
-
-fn fault() -> Result<Option<Fault>, Failure> {
-    let Ok(text) = std::env::var(FAULT_VARIABLE) else { return Ok(None) };
-    match text.parse() {
-        Ok(fault) => {
-            tracing::warn!(target: "server", fault = text, "disk fault injection is enabled");
-            Ok(Some(fault))
-        }
-        Err(problem) => Err(Failure::new(EXIT_CONFIG, problem, Some(&FAULT_VARIABLE), Some("unset it"))),
-    }
 }
 
 /// Waits until the server stops. The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP
@@ -258,135 +160,14 @@ fn serve(server: Server, banner: &str) -> ExitCode {
     }
 }
 
-/// Writes to standard output. Errors are ignored, because a closed output must not stop the server.
-pub(super) fn say(text: &str) {
-    let mut out = io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-}
-
-/// The startup message: listen address, data folder and a command to connect.
-fn banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>, is_direct: bool) -> String {
-    let reach = if address.ip().is_unspecified() {
-        SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())
-    } else {
-        address
-    };
-    let place = |address: SocketAddr| {
-        if address.ip().is_unspecified() {
-            format!("all interfaces, port {}", address.port())
-        } else {
-            address.to_string()
-        }
-    };
-    let listens = match secure {
-        None => place(address),
-        Some(secure) if secure == address => format!("{} with TLS", place(secure)),
-        Some(secure) => format!("{}; with TLS {}", place(address), place(secure)),
-    };
-    // The file names are placeholders, because the server cannot know the client's files.
-    let tls = if secure == Some(address) { "--cacert CA.pem --cert CLIENT.pem " } else { "" };
-    let cached = if is_direct { "" } else { " (through the page cache: the file system refuses O_DIRECT)" };
-    format!(
-        "zoo-server {VERSION} serves as ZooKeeper {ZOOKEEPER_VERSION}\n  \
-         listens on  {listens}\n  \
-         data in     {}{cached}\n  \
-         cores       {}\n  \
-         reach it    zoo-server shell {tls}-server {reach}\n",
-        folders(config),
-        cores(config)
-    )
-}
-
-/// The startup message for `--log-format json`.
-fn json_banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>) -> String {
-    let mut fields = vec![
-        ("version", VERSION.to_owned()),
-        ("address", address.to_string()),
-        ("data", config::folder(&config.storage.data_dir).display().to_string()),
-        ("log", config::folder(&config.storage.data_log_dir).display().to_string()),
-    ];
-    fields.extend(secure.map(|secure| ("secure_address", secure.to_string())));
-    logging::json_line("INFO", "server started", &fields)
-}
-
-pub(super) fn folders(config: &Config) -> String {
-    let (data, log) = (config::folder(&config.storage.data_dir), config::folder(&config.storage.data_log_dir));
-    if data == log {
-        return data.display().to_string();
-    }
-    format!("{}, log in {}", data.display(), log.display())
-}
-
-/// This server's id and the size of the ensemble.
-fn ensemble(config: &Config) -> Option<String> {
-    let quorum = config.quorum.as_ref()?;
-    let (voters, all) = (quorum.ensemble.participants().count(), quorum.ensemble.members.len());
-    let others = if all > voters { format!(", observers: {}", all - voters) } else { String::new() };
-    Some(format!("server.{}, voters: {voters}{others}", quorum.my_id))
-}
-
-fn cores(config: &Config) -> String {
-    let cores = &config.cores;
-    let shards: Vec<_> = cores.shards.iter().map(usize::to_string).collect();
-    let both = if cores.replica == cores.log {
-        format!("replica and log {}", cores.replica)
-    } else {
-        format!("replica {}, log {}", cores.replica, cores.log)
-    };
-    format!("{both}, shards {}", shards.join(" "))
-}
-
-/// The output of `--check` for a valid configuration.
-fn check_text(config: &Config) -> String {
-    let session = &config.session;
-    let ensemble = ensemble(config).map(|ensemble| format!("ensemble    {ensemble}\n  ")).unwrap_or_default();
-    let secure = config.security.tls.as_ref().and_then(|tls| tls.listen);
-    let listens: Vec<_> =
-        [config.client.listen.map(|listen| listen.to_string()), secure.map(|listen| format!("{listen} with TLS"))]
-            .into_iter()
-            .flatten()
-            .collect();
-    format!(
-        "the configuration is valid\n  \
-         {ensemble}listens on  {}\n  \
-         data in     {}\n  \
-         cores       {}\n  \
-         sessions    {} to {} ms, tick {} ms",
-        listens.join("; "),
-        folders(config),
-        cores(config),
-        session.timeout_min_ms,
-        session.timeout_max_ms,
-        session.tick_ms
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Machine, Source};
+    use crate::config::{ConfigError, Machine, Source};
 
     fn config(settings: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let settings: Vec<_> = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         config::load(&Source::Default, &settings, &Machine::with_cores([0, 1, 2]))
-    }
-
-    #[test]
-    fn the_banner_says_where_and_how() {
-        let config = config(&[("dataDir", "/d"), ("dataLogDir", "/l")]).unwrap();
-        let text = banner(&config, "[::]:2181".parse().unwrap(), None, true);
-        assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
-        assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
-        assert!(text.contains("cores       replica and log 0, shards 1 2\n"), "{text}");
-        assert!(text.ends_with("reach it    zoo-server shell -server 127.0.0.1:2181\n"), "{text}");
-        let secure = "10.0.0.1:6".parse().unwrap();
-        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false);
-        assert!(
-            text.contains("page cache") && text.contains("listens on  10.0.0.1:5; with TLS 10.0.0.1:6\n"),
-            "{text}"
-        );
-        let text = banner(&config, secure, Some(secure), true);
-        assert!(text.ends_with("shell --cacert CA.pem --cert CLIENT.pem -server 10.0.0.1:6\n"), "{text}");
     }
 
     #[test]
@@ -407,14 +188,5 @@ mod tests {
         assert!(failure.text().starts_with("zoo-server: unknown keys: noSuchKey, tickTme\n"), "{}", failure.text());
         assert_eq!(failure.code, EXIT_FAILED);
         assert!(check_keys(&config, true).is_ok());
-    }
-
-    #[test]
-    fn the_banner_is_json_when_the_log_is() {
-        let config = config(&[("dataDir", "/d")]).unwrap();
-        let line = json_banner(&config, "10.0.0.1:5".parse().unwrap(), None);
-        let line: serde_json::Value = serde_json::from_str(&line).unwrap();
-        assert_eq!((line["address"].as_str(), line["data"].as_str()), (Some("10.0.0.1:5"), Some("/d/zoo-1")));
-        assert_eq!((line["level"].as_str(), line["message"].as_str()), (Some("INFO"), Some("server started")));
     }
 }

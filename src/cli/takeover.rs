@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
-use super::run::{self, Failure};
-use super::{EXIT_DATA, EXIT_FAILED, advice};
+use super::failure::Failure;
+use super::logging::say;
+use super::{EXIT_DATA, EXIT_FAILED, advice, configure};
 use crate::admin::iso_time;
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER, Source};
 use crate::ids::{Epoch, Zxid};
@@ -298,10 +299,10 @@ fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
 }
 
 fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
-    let config = run::load(&Source::File(args.file.clone()), &args.settings)?;
+    let config = configure::load(&Source::File(args.file.clone()), &args.settings)?;
     // A misspelled `dataLogDir` would hide the log.
-    run::log_notices(&config);
-    let options = run::server_options(&config)?;
+    configure::log_notices(&config);
+    let options = configure::server_options(&config)?;
     Ok((config, options))
 }
 
@@ -350,7 +351,7 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
             return Err(Failure::new(EXIT_DATA, problem, Some(&storage.data_dir.display()), Some(&advice)));
         }
         (Decision::Own | Decision::OwnInDoubt, None | Some(Preferred::Own), _) => {
-            run::say(&format!("nothing to do: {FOLDER} has the newest data\n"));
+            say(&format!("nothing to do: {FOLDER} has the newest data\n"));
         }
         (Decision::Apache, None, _) if options.ensemble.is_none() && has_lost_own(config, &judged) => {
             return Err(own_is_lost(config));
@@ -358,7 +359,7 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
         (Decision::Unknown, None, _) => return Err(both_have_changed(config, &judged)),
         (Decision::Apache | Decision::Unknown, Some(Preferred::Own), Some(own)) => {
             takeover::keep_own(options, judged.apache, own).map_err(|error| failed(error, config))?;
-            run::say(&format!("the next start uses {FOLDER}\n"));
+            say(&format!("the next start uses {FOLDER}\n"));
         }
         (_, Some(Preferred::Apache), _) | (Decision::Apache, None, _) => {
             take_over(config, options, &judged, args.cut_at)?;
@@ -411,7 +412,7 @@ fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let apache = apache_folders(&config).standing().map_err(|error| failed(error, &config))?;
     let Some(apache) = apache else { return Err(nothing_there(&config)) };
     let (found, epochs) = read(&config, &options, &apache, args.cut_at)?;
-    run::say(&format!("{APACHE_FOLDER} can be imported: {}\n", found_text(&found, epochs.as_ref())));
+    say(&format!("{APACHE_FOLDER} can be imported: {}\n", found_text(&found, epochs.as_ref())));
     let is_whole =
         found.doubts.is_empty() && found.digest_mismatches.0 == 0 && (found.dropped == 0 || args.cut_at.is_some());
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
@@ -453,7 +454,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     };
     // `version-2` is up to date again.
     let _ = forget_use(&config.storage.data_dir);
-    run::say(&format!(
+    say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \
          in its log\n"
     ));

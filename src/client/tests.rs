@@ -1,4 +1,4 @@
-//! The client against a server that follows a script, on a real socket.
+//! The client on a real socket, against a scripted server and against the embedded server.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::ZookeeperServer;
 use crate::ids::{SessionId, Zxid};
 use crate::wire::connect::{ConnectRequest, ConnectResponse};
 use crate::wire::header::{RequestHeader, Xid};
@@ -274,4 +275,87 @@ fn many_requests_are_in_flight_at_once() {
     }
     assert_eq!(client.session_id(), SessionId(3));
     server.join().expect("the script went through");
+}
+
+#[test]
+fn a_request_times_out_and_its_late_response_is_skipped() {
+    let (host, server) = serve(|listener| {
+        let mut peer = Peer::accept(&listener);
+        peer.handshake(1, 30_000);
+        let mut out = Vec::new();
+        for op in [OpCode::SYNC, OpCode::CLOSE_SESSION] {
+            put_header_reply(&mut out, peer.expect(op).0, Zxid(1), ErrorCode::OK);
+        }
+        peer.send(&out);
+    });
+    let client = Client::builder(&host.to_string()).request_timeout(Duration::from_millis(10)).connect();
+    let client = client.expect("a session");
+    assert_eq!(client.sync("/"), Err(Error::new("sync", Some("/"), ErrorCode::REQUEST_TIMEOUT)));
+    drop(client);
+    server.join().expect("the script went through");
+}
+
+/// Runs `test` with the address of a real server.
+fn with_server(test: impl FnOnce(&str) -> Result<(), Error>) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut server = ZookeeperServer::new(directory.path());
+    server.start().expect("the server starts");
+    test(&server.address().expect("the server runs").to_string()).expect("all calls succeed");
+}
+
+#[test]
+fn a_multi_uses_the_chroot_and_names_the_operation_that_failed() {
+    with_server(|address| {
+        Client::connect(address)?.create("/app", b"")?;
+        let client = Client::connect(&format!("{address}/app"))?;
+        let numbered = Op::create_with("/a/", None, CreateMode::PersistentSequential, &AclList::OPEN);
+        let outcomes = client.multi(&[Op::create("/a", b"one"), numbered])?;
+        assert_eq!(outcomes[1], MultiOutcome::Created("/a/0000000000".to_owned(), None));
+
+        let failed = client.multi(&[Op::set("/a", b"two", None), Op::check("/a", Some(7)), Op::delete("/b", None)]);
+        assert_eq!(failed, Err(Error::new("multi: check", Some("/a"), ErrorCode::BAD_VERSION)));
+        let outcomes = client.multi_read(&[ReadOp::Get("/a"), ReadOp::Get("/b"), ReadOp::Children("/")])?;
+        assert!(matches!(&outcomes[0], MultiOutcome::Data(data, _) if data == b"one"));
+        assert_eq!(outcomes[1..], [MultiOutcome::Failed(ErrorCode::NO_NODE), MultiOutcome::Children(vec!["a".into()])]);
+        Ok(())
+    });
+}
+
+#[test]
+fn dropping_a_client_closes_its_session_and_abandoning_it_does_not() {
+    with_server(|address| {
+        let observer = Client::connect(address)?;
+        let (_, created) = observer.exists_and_watch("/dropped")?;
+        let all = observer.watch("/", AddWatchMode::PersistentRecursive)?;
+        let (abandoned, dropped) = (Client::connect(address)?, Client::connect(address)?);
+        abandoned.create_with("/abandoned", None, CreateMode::Ephemeral, &AclList::OPEN)?;
+        dropped.create_with("/dropped", None, CreateMode::Ephemeral, &AclList::OPEN)?;
+        abandoned.abandon();
+        drop(dropped);
+        observer.sync("/")?;
+        observer.close();
+
+        let events = |watch: Watch| watch.map(|event| format!("{:?} {}", event.kind, event.path)).collect::<Vec<_>>();
+        assert_eq!(events(created), ["NodeCreated /dropped"]);
+        assert_eq!(events(all), ["NodeCreated /abandoned", "NodeCreated /dropped", "NodeDeleted /dropped"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_builder_authenticates_before_the_first_request() {
+    with_server(|address| {
+        let owner = Client::builder(address).auth("digest", b"user:password").connect_in_background()?;
+        let acl = AclList::from_entries([Acl { perms: Perms::ALL, id: Id::new("auth", "") }].iter());
+        owner.create_with("/secret", Some(b"x"), CreateMode::Persistent, &acl)?;
+        assert_eq!(owner.get_acl("/secret")?.0[0].id.scheme, "digest");
+        assert_eq!(
+            Client::connect(address)?.get("/secret"),
+            Err(Error::new("get", Some("/secret"), ErrorCode::NO_AUTH))
+        );
+        assert_eq!(Client::builder(address).auth("digest", b"user:password").connect()?.get("/secret")?.0, b"x");
+        let error = Client::builder(address).auth("nope", b"").connect().expect_err("an unknown scheme");
+        assert_eq!(error.code(), Some(ErrorCode::AUTH_FAILED));
+        Ok(())
+    });
 }

@@ -3,9 +3,10 @@
 use super::args::Workload;
 use super::connection::{Connection, Op, Slot};
 use super::record::Recorder;
-use super::requests::{EPHEMERAL, Layout, check_empty, check_path, create};
+use super::requests::{Layout, check_empty, check_path, create};
 use super::template::{NUMBER_MAX, Template};
 use super::worker::{After, Work};
+use crate::wire::create_mode::CreateMode;
 use crate::wire::op::OpCode;
 
 /// Steps of a session's lifecycle.
@@ -25,7 +26,7 @@ impl Churn {
     pub(super) fn new(workload: Workload, layout: &Layout) -> Self {
         Self {
             with_ephemeral: workload == Workload::Session,
-            create: create(&layout.child(), &layout.pattern, 1, EPHEMERAL),
+            create: create(&layout.child(), &layout.pattern, 1, CreateMode::Ephemeral),
             child_head: format!("{}/", layout.scratch).into_bytes(),
         }
     }

@@ -6,6 +6,7 @@ use super::keys::Keys;
 use super::template::{DIGITS, NUMBER_MAX, PLACES, Pattern, Template, digits};
 use super::worker::Work;
 use crate::wire::acl::AclList;
+use crate::wire::create_mode::CreateMode;
 use crate::wire::multi::{MultiOp, encode_multi};
 use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, PathVersionRequest, PathWatchRequest, SetDataRequest};
@@ -21,8 +22,6 @@ const STAT_NUM_CHILDREN: usize = 56;
 const MULTI_HEADER: usize = 9;
 
 /// Flags of a create, as Apache's `CreateMode` numbers them.
-pub(super) const PERSISTENT: i32 = 0;
-pub(super) const EPHEMERAL: i32 = 1;
 
 /// Path and data templates for the znodes of a run.
 #[derive(Clone, Debug)]
@@ -71,11 +70,10 @@ impl Layout {
 }
 
 /// A create request whose data contains placeholder `place`.
-pub(super) fn create(path: &str, pattern: &Pattern, place: usize, flags: i32) -> Template {
+pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
-        CreateRequest { path: path.into(), data: Some(&data), acl: AclList::OPEN, flags, ttl_ms: -1 }
-            .encode(OpCode::CREATE, out);
+        CreateRequest::new(path, Some(&data), AclList::OPEN, mode).encode(OpCode::CREATE, out);
     })
 }
 
@@ -130,7 +128,7 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn new(args: &LoadArgs, layout: &Layout, thread: u32) -> Self {
         let key = layout.key();
-        let flags = if args.workload == Workload::Ephemeral { EPHEMERAL } else { PERSISTENT };
+        let mode = if args.workload == Workload::Ephemeral { CreateMode::Ephemeral } else { CreateMode::Persistent };
         Self {
             workload: args.workload,
             keys: Keys::new(args.distribution, args.key_count(), args.seed, thread, args.threads),
@@ -142,7 +140,7 @@ impl Requests {
             exists: read(OpCode::EXISTS, &key, false),
             get_children: read(OpCode::GET_CHILDREN2, &key, false),
             multi: multi(&key, &layout.pattern, args.multi_ops),
-            create: create(&layout.child(), &layout.pattern, 1, flags),
+            create: create(&layout.child(), &layout.pattern, 1, mode),
             delete: delete(&layout.child()),
             numbers: vec![0; args.multi_ops as usize],
             child_head: format!("{}/", layout.scratch).into_bytes(),

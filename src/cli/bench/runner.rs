@@ -18,7 +18,7 @@ use super::control::Control;
 use super::outcome::{Outcome, grouped};
 use super::progress::{self, Screen, Timeline};
 use super::record::{Faults, Recorder, histogram};
-use super::requests::{Deletes, Layout, PERSISTENT, Requests, create, delete};
+use super::requests::{Deletes, Layout, Requests, create, delete};
 use super::setup::{Batch, Closing, Numbers, Opening};
 use super::socket::Tls;
 use super::stages::{self, Stages, Told};
@@ -26,7 +26,7 @@ use super::template::Template;
 use super::watch::Watch;
 use super::worker::{Pace, Plan, Work, Worker};
 use crate::cli::client_tls::TlsArgs;
-use crate::client::{ConnectString, HostPort};
+use crate::client::{ConnectString, CreateMode, HostPort};
 use crate::rt::limits;
 use crate::rt::process::cpu_time;
 use crate::rt::signal;
@@ -306,7 +306,7 @@ impl<'a> Runner<'a> {
             self.control.create(&self.layout.scratch)?;
         }
         if args.workload.wants_parents() {
-            let template = create(&self.layout.parent(), &self.layout.pattern, 0, PERSISTENT);
+            let template = create(&self.layout.parent(), &self.layout.pattern, 0, CreateMode::Persistent);
             let count = args.connections();
             self.batch("creating parents", Op::Create, &template, &[], count.into(), share(count, args.threads))?;
         }
@@ -331,12 +331,12 @@ impl<'a> Runner<'a> {
         }
         let begin = Instant::now();
         let excused = if args.reuse { THERE } else { &[] };
-        let template = create(&self.layout.key(), &self.layout.pattern, 0, PERSISTENT);
+        let template = create(&self.layout.key(), &self.layout.pattern, 0, CreateMode::Persistent);
         self.batch("creating znodes", Op::Create, &template, excused, keys.into(), share(keys, args.threads))?;
         self.check_stop()?;
         let mut total = u64::from(keys);
         if args.workload == Workload::Children {
-            let template = create(&self.layout.key_child(), &self.layout.pattern, 1, PERSISTENT);
+            let template = create(&self.layout.key_child(), &self.layout.pattern, 1, CreateMode::Persistent);
             let count = u64::from(keys) * u64::from(args.children);
             let numbers = share_children(keys, args.children, args.threads);
             self.batch("creating children", Op::Create, &template, excused, count, numbers)?;
@@ -439,7 +439,7 @@ impl<'a> Runner<'a> {
     fn measure_deletes(&mut self, measured: &mut Measured) -> Result<(), Failure> {
         let args = self.args;
         let keys = args.key_count();
-        let made = create(&self.layout.stock(), &self.layout.pattern, 0, PERSISTENT);
+        let made = create(&self.layout.stock(), &self.layout.pattern, 0, CreateMode::Persistent);
         let gone = delete(&self.layout.stock());
         let mut warm_up = Measured::new(self.workers.len());
         loop {

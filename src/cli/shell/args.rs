@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::super::args::parse_setting;
-use super::super::client_tls::TlsArgs;
+use crate::cli::client_tls::TlsArgs;
+use crate::cli::setting::parse_setting;
 
 /// zkCli's default server.
 const SERVER_DEFAULT: &str = "localhost:2181";

@@ -1,0 +1,58 @@
+//! Errors of `run`, `import` and `export`, printed as problem, location and advice.
+
+use std::fmt::{Display, Write as _};
+
+use super::logging::{self, complain};
+use super::{EXIT_CONFIG, EXIT_DATA};
+use crate::config::{ConfigError, ErrorKind};
+
+/// A startup error and its exit code.
+pub(super) struct Failure {
+    /// Must make sense without the other fields.
+    problem: String,
+    place: Option<String>,
+    advice: Option<String>,
+    pub(super) code: u8,
+}
+
+impl Failure {
+    pub(super) fn new(code: u8, problem: impl Display, place: Option<&dyn Display>, advice: Option<&str>) -> Self {
+        let place = place.map(|place| place.to_string());
+        Self { problem: problem.to_string(), place, advice: advice.map(str::to_owned), code }
+    }
+
+    /// Formats the problem, the location and the advice on separate lines.
+    pub(super) fn text(&self) -> String {
+        let mut text = format!("zoo-server: {}", self.problem);
+        if let Some(place) = &self.place {
+            let _ = write!(text, "\n  where:      {place}");
+        }
+        if let Some(advice) = &self.advice {
+            let _ = write!(text, "\n  what to do: {advice}");
+        }
+        text
+    }
+
+    pub(super) fn complain(&self) {
+        if !logging::is_json() {
+            return complain(self.text());
+        }
+        let parts = [("where", &self.place), ("what_to_do", &self.advice)];
+        let fields: Vec<_> = parts.into_iter().filter_map(|(name, part)| Some((name, part.clone()?))).collect();
+        logging::complain_with(&self.problem, &fields);
+    }
+}
+
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Self {
+        let code = match error.kind {
+            ErrorKind::DataFolder => EXIT_DATA,
+            _ => EXIT_CONFIG,
+        };
+        let place = error.place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();
+        let key = error.key.as_ref().map(|key| format!("{key}: ")).unwrap_or_default();
+        let problem = format!("{place}{key}{}", error.problem);
+        let place = error.place.as_ref().map(|place| place as &dyn Display);
+        Self::new(code, problem, place, Some(&error.advice))
+    }
+}
