@@ -109,7 +109,8 @@ impl Builder {
     }
 
     /// Sets a function that receives every change of the connection and every watch event. It runs on the client's
-    /// background thread, so it must not block or wait for a response from the same client.
+    /// background thread, so it must not block or wait for a response from the same client. A panic in it closes
+    /// the client.
     pub fn listener(mut self, listener: impl Fn(&Event) + Send + Sync + 'static) -> Self {
         self.options.listener = Some(Arc::new(listener));
         self

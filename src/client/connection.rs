@@ -25,6 +25,7 @@ const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// Connects, reads and reconnects until the client reaches a final state.
 pub(super) fn run(shared: &Shared) {
+    let _guard = CloseOnExit(shared);
     let hosts = shuffled(&shared.servers.hosts);
     while shared.state().connection.is_alive() {
         let problems: Vec<String> = hosts.iter().filter_map(|host| visit(shared, host).err()).collect();
@@ -34,6 +35,15 @@ pub(super) fn run(shared: &Shared) {
             shared.fail_pending(state);
         }
         drop(shared.wait_while(Some(shared.options.retry_pause), |state| state.connection.is_alive()));
+    }
+}
+
+/// Closes the client if the listener panics. Otherwise its callers would wait forever.
+struct CloseOnExit<'a>(&'a Shared);
+
+impl Drop for CloseOnExit<'_> {
+    fn drop(&mut self) {
+        self.0.end(ConnectionState::Closed);
     }
 }
 

@@ -295,6 +295,16 @@ fn a_request_times_out_and_its_late_response_is_skipped() {
     server.join().expect("the script went through");
 }
 
+#[test]
+fn a_listener_that_panics_closes_the_client() {
+    with_server(|address| {
+        let client = Client::builder(address).listener(|_| panic!("on purpose")).connect_in_background()?;
+        assert_eq!(client.sync("/"), Err(Error::new("sync", Some("/"), ErrorCode::SESSION_EXPIRED)));
+        assert_eq!(client.state(), ConnectionState::Closed);
+        Ok(())
+    });
+}
+
 /// Runs `test` with the address of a real server.
 fn with_server(test: impl FnOnce(&str) -> Result<(), Error>) {
     let directory = tempfile::tempdir().expect("a directory");

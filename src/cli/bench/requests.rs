@@ -21,8 +21,6 @@ const STAT_NUM_CHILDREN: usize = 56;
 /// Length of the header before each result of a multi: opcode, done flag, error code.
 const MULTI_HEADER: usize = 9;
 
-/// Flags of a create, as Apache's `CreateMode` numbers them.
-
 /// Path and data templates for the znodes of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
