@@ -1,0 +1,279 @@
+"""Counts that do not flutter, compared with the committed ones (benches/counts.baseline).
+
+    benches/counts                    all of them, about 3 minutes; fails beyond the tolerance
+    benches/counts --quick            without the server and strace: allocations and instructions
+    benches/counts --update           writes what was counted into the baseline
+
+| count | how | tolerance |
+|---|---|---|
+| allocations a request | a counting allocator in the bench (benches/counted) around the product's pure parts | 1 %, or 0.02 |
+| instructions a request | the same work under callgrind, without its preparation | 2 % |
+| system calls a request, by name | strace on a real server; a load of fixed bursts (benches/counted/load.rs) | 40 %, or 0.005; lone writes 15 % |
+| syncs per thousand writes | fdatasync in the same, and what the server counts itself (mntr) | the same |
+
+Less than the baseline is no failure; where it is less by more than the tolerance, the script says that the baseline should be renewed.
+Instructions depend on the compiler, the C library and valgrind: their versions stand in the baseline, and where they differ
+instructions are only shown. System calls depend on how the kernel wakes threads, so they are ratios with room to move.
+
+`ZOO_SERVER` and `ZOO_COUNTED` name existing binaries of the server and of benches/counted. Otherwise the script builds them.
+
+Debian packages: valgrind, strace (tests/lib/setup --bench installs them).
+"""
+
+import argparse
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+
+from tests import ROOT
+from tests.lib.bench_binary import bench_binary
+from tests.lib.servers import Server, four_letters
+
+BASELINE = os.path.join(ROOT, "benches", "counts.baseline")
+# Works of benches/counted under callgrind: name, work, function whose instructions count, turns.
+INSTRUCTIONS = [
+    ("getData", "getData", "counted_turns", 4000),
+    ("exists", "exists", "counted_turns", 4000),
+    ("setData, alone", "setData-alone", "counted_turns", 1000),
+    ("setData, of 32", "setData-of-32", "counted_turns", 100),
+    ("watch, one-shot: event and renewal", "watch-one-shot", "counted_turns", 4000),
+    ("watch, persistent: event", "watch-persistent", "counted_turns", 4000),
+    ("watch, recursive: event", "watch-recursive", "counted_turns", 4000),
+    ("proposal, of 32: leader", "proposal-of-32", "lead_", 100),
+    ("proposal, of 32: both followers", "proposal-of-32", "follow_turn", 100),
+    ("proposal, alone: leader and followers", "proposal-alone", "counted_turns", 1000),
+]
+# Loads of the real server: name, kind, connections, requests of a burst, bursts, relative tolerance.
+LOADS = [
+    ("pipelined reads", "get", 32, 32, 40, 0.40),
+    ("pipelined writes", "set", 32, 32, 40, 0.40),
+    ("lone writes", "set", 1, 1, 500, 0.15),
+]
+# Calls that are shown one by one, if there are any; the others are in the total.
+CALLS = ("io_uring_enter", "fdatasync", "write", "sendto", "sendmsg", "recvfrom", "read", "futex", "poll", "epoll_wait")
+STRACE_ATTACH_SECONDS_MAX = 30
+
+
+def version(*command):
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[0].strip()
+
+
+def tools():
+    return f"{version('rustc', '--version')}; {version('valgrind', '--version')}; {version('ldd', '--version')}"
+
+
+def allocations(binary):
+    counts = {}
+    for line in subprocess.run([binary, "allocations"], check=True, capture_output=True, text=True).stdout.splitlines()[1:]:
+        name, number, size = line.split()
+        counts[f"allocations: {name}"] = float(number)
+        counts[f"allocated bytes: {name}"] = float(size)
+    return counts
+
+
+def callgrind(binary, work, function, turns):
+    """Instructions within the function, and what it calls, while the work does its warm-up and so many turns."""
+    with tempfile.TemporaryDirectory() as folder:
+        out = os.path.join(folder, "callgrind")
+        # ASLR off: addresses go into hashes of pointers, alignments into copies.
+        command = ["setarch", os.uname().machine, "-R", "valgrind", "--tool=callgrind", f"--callgrind-out-file={out}",
+                   f"--toggle-collect=*{function}*", binary, "turns", "--work", work, "--turns", str(turns)]
+        run = subprocess.run(command, capture_output=True, text=True)
+        if run.returncode != 0:
+            sys.exit(f"benches/counts: {' '.join(command)} failed:\n{run.stdout}{run.stderr}")
+        with open(out) as file:
+            return next(int(line.split()[1]) for line in file if line.startswith(("summary:", "totals:")))
+
+
+def instructions(binary):
+    listed = subprocess.run([binary, "list"], check=True, capture_output=True, text=True).stdout.splitlines()
+    requests = {name: int(count) for name, count in (line.split() for line in listed)}
+    counts = {}
+    for name, work, function, turns in INSTRUCTIONS:
+        total = callgrind(binary, work, function, turns)
+        if function != "counted_turns":
+            # What the work calls is called while it warms up, too.
+            total -= callgrind(binary, work, function, 0)
+        if total <= 0:
+            sys.exit(f"benches/counts: callgrind saw nothing of {function} in {work}: is it inlined?")
+        counts[f"instructions: {name}"] = total / (turns * requests[work])
+    return counts
+
+
+def own_syncs(server):
+    """How many syncs the server says that it has made."""
+    answer = four_letters(server.host, server.port, b"mntr").decode()
+    return int(next((line.split("\t")[1] for line in answer.splitlines() if line.startswith("zk_cnt_fsynctime")), 0))
+
+
+def one_load(binary, name, kind, connections, outstanding, bursts):
+    requests = connections * outstanding * bursts
+    # Without ticks' work in between: no session expires, nothing is purged. On a real file system, as /tmp may be none.
+    os.makedirs(os.path.join(ROOT, "target"), exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=os.path.join(ROOT, "target"), prefix="counts-") as folder, \
+            Server("zoo", {"maxClientCnxns": 0}, folder=folder) as server:
+        command = [binary, "load", "--server", server.address, "--kind", kind, "--connections", str(connections),
+                   "--outstanding", str(outstanding), "--bursts", str(bursts)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
+            expect(load, "ready")
+            syncs = own_syncs(server)
+            report = os.path.join(folder, "strace")
+            strace = subprocess.Popen(["strace", "-c", "-f", "-o", report, "-p", str(server.pid)], stderr=subprocess.PIPE, text=True)
+            attached(strace, server.pid)
+            load.stdin.write("\n")
+            load.stdin.flush()
+            expect(load, "done")
+            strace.send_signal(signal.SIGINT)
+            strace.wait(30)
+            syncs = own_syncs(server) - syncs
+            load.stdin.write("\n")
+            load.stdin.flush()
+            load.wait(30)
+        with open(report) as file:
+            calls = parse_strace(file.read())
+    counts = {f"calls: {name}: all": sum(calls.values()) / requests}
+    for call in CALLS:
+        if calls.get(call, 0) / requests >= 0.001:
+            counts[f"calls: {name}: {call}"] = calls[call] / requests
+    if kind == "set":
+        counts[f"syncs per thousand: {name}: fdatasync"] = 1000 * calls.get("fdatasync", 0) / requests
+        counts[f"syncs per thousand: {name}: the server's count"] = 1000 * syncs / requests
+    return counts
+
+
+def expect(load, word):
+    line = load.stdout.readline().strip()
+    if line != word:
+        sys.exit(f"benches/counts: the load said {line!r} where {word!r} was expected")
+
+
+def attached(strace, pid):
+    """Waits until strace holds every thread."""
+    deadline = time.monotonic() + STRACE_ATTACH_SECONDS_MAX
+    while time.monotonic() < deadline:
+        traced = 0
+        threads = os.listdir(f"/proc/{pid}/task")
+        for thread in threads:
+            with open(f"/proc/{pid}/task/{thread}/status") as file:
+                traced += any(re.match(r"TracerPid:\s*[1-9]", line) for line in file)
+        if traced == len(threads):
+            return
+        if strace.poll() is not None:
+            sys.exit(f"benches/counts: strace ended: {strace.stderr.read()}")
+        time.sleep(0.05)  # the polling interval of a bounded wait
+    sys.exit("benches/counts: strace did not attach")
+
+
+def parse_strace(text):
+    calls = {}
+    for line in text.splitlines():
+        words = line.split()
+        # % time, seconds, usecs/call, calls, [errors], syscall
+        if len(words) >= 5 and words[0].replace(".", "").isdigit() and words[-1] != "total":
+            calls[words[-1]] = int(words[3])
+    if not calls:
+        sys.exit(f"benches/counts: strace's summary has no calls:\n{text}")
+    return calls
+
+
+def tolerance(name):
+    """What a count may be above its baseline: a share, and a number for those that are small."""
+    if name.startswith("allocations"):
+        return 0.01, 0.02
+    if name.startswith("allocated bytes"):
+        return 0.02, 1.0
+    if name.startswith("instructions"):
+        return 0.02, 0.0
+    share = next(share for load, *_, share in LOADS if f": {load}" in name)
+    return share, 2.0 if name.startswith("syncs") else 0.005
+
+
+def read_baseline():
+    counts, machine = {}, None
+    if not os.path.exists(BASELINE):
+        return counts, machine
+    with open(BASELINE) as file:
+        for line in file:
+            if line.startswith("# tools: "):
+                machine = line.removeprefix("# tools: ").strip()
+            elif line.strip() and not line.startswith("#"):
+                name, number = line.rsplit(None, 1)
+                counts[name.strip()] = float(number)
+    return counts, machine
+
+
+def write_baseline(counts):
+    with open(BASELINE, "w") as file:
+        file.write("# What benches/counts counted, a request; benches/counts --update writes this file.\n")
+        file.write(f"# tools: {tools()}\n")
+        for name, number in counts.items():
+            file.write(f"{name:<62} {number:.4f}\n")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quick", action="store_true", help="allocations and instructions only")
+    parser.add_argument("--update", action="store_true", help="write the baseline")
+    args = parser.parse_args()
+    needed = ["valgrind", "setarch"] if args.quick else ["valgrind", "setarch", "strace"]
+    if not all(shutil.which(tool) for tool in needed):
+        subprocess.run([os.path.join(ROOT, "tests/lib/setup"), "--bench"], check=True)
+    binary = bench_binary("counted", "ZOO_COUNTED")
+    if not args.quick and "ZOO_SERVER" not in os.environ:
+        subprocess.run(["cargo", "build", "--release", "--bin", "zoo-server", "-q"], cwd=ROOT, check=True)
+    baseline, machine = read_baseline()
+    same_tools = machine == tools()
+    counts = allocations(binary)
+    counts.update(instructions(binary))
+    if not args.quick:
+        for *load, _ in LOADS:
+            counts.update(one_load(binary, *load))
+
+    failed, better = [], []
+    print(f"{'a request':<62} {'counted':>12} {'baseline':>12}")
+    for name, number in counts.items():
+        known = baseline.get(name)
+        note = ""
+        if known is None:
+            note = "new"
+        else:
+            share, least = tolerance(name)
+            room = max(known * share, least)
+            if name.startswith("instructions") and not same_tools:
+                note = f"{(number / known - 1) * 100:+.1f} % with other tools" if known else ""
+            elif number > known + room:
+                note = f"MORE than {share:.0%} above"
+                failed.append(name)
+            elif number < known - room:
+                note = "less"
+                better.append(name)
+        print(f"{name:<62} {number:>12.3f} {known if known is not None else '':>12} {note}")
+    missing = [name for name in baseline if name not in counts and not (args.quick and not name.startswith(("alloc", "instr")))]
+    # A call that is not made any more is none that is missing.
+    missing = [name for name in missing if not name.startswith("calls")]
+    if args.update:
+        if args.quick:
+            counts = {**{name: number for name, number in baseline.items()}, **counts}
+        write_baseline(counts)
+        print(f"written: {BASELINE}")
+        return
+    if baseline and not same_tools:
+        print(f"the baseline was counted with: {machine}\nhere it is:                    {tools()}")
+    if better:
+        print(f"less than the baseline: {', '.join(better)}: renew it with benches/counts --update")
+    if not baseline:
+        sys.exit("there is no baseline: benches/counts --update writes it")
+    if missing:
+        sys.exit(f"not counted any more: {', '.join(missing)}")
+    if failed:
+        sys.exit(f"more than the baseline allows: {', '.join(failed)}")
+    print(f"{len(counts)} counts within the tolerance")
+
+
+if __name__ == "__main__":
+    main()

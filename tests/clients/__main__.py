@@ -1,0 +1,363 @@
+"""Drives real command line clients against a server: Debian's zkCli (Java), Debian's cli_mt (C), and our shell.
+
+    tests/py clients                          against our server
+    tests/py clients --server apache          against Debian's, to see whether the script itself is right
+    tests/py clients --client zkcli --client shell --client cli_mt    only these
+
+Each client gets a script: a line is typed, and what it says has to match the patterns that stand with the line, in their
+order, before the next line is typed. zkCli and our shell have the same script, against a fresh server each. Nothing sleeps:
+every wait is for text, and bounded.
+"""
+
+import argparse
+import os
+import pty
+import queue
+import re
+import select
+import subprocess
+import sys
+import threading
+import time
+
+from tests import ROOT
+from tests.lib.servers import Server, free_port
+
+ZKCLI = "/usr/share/zookeeper/bin/zkCli.sh"
+CLI_MT = "/usr/lib/zookeeper/bin/cli_mt"
+LINE_SECONDS_MAX = 20.0
+ZXID = r"0x[0-9a-f]+"
+DATE = r"\w{3} \w{3} \d\d \d\d:\d\d:\d\d UTC \d{4}"
+
+
+def stat(version=0, cversion=0, acl=0, owner="0x0", length=0, children=0):
+    """The block that zkCli prints for a stat."""
+    return [rf"^cZxid = {ZXID}$", rf"^ctime = {DATE}$", rf"^mZxid = {ZXID}$", rf"^mtime = {DATE}$", rf"^pZxid = {ZXID}$",
+            rf"^cversion = {cversion}$", rf"^dataVersion = {version}$", rf"^aclVersion = {acl}$",
+            rf"^ephemeralOwner = {owner}$", rf"^dataLength = {length}$", rf"^numChildren = {children}$"]
+
+
+def event(kind, path):
+    return ["^WATCHER::$", f"^WatchedEvent state:SyncConnected type:{kind} path:{re.escape(path)}"]
+
+
+# What is typed, and what has to come. Lines that print nothing are checked by those behind them.
+ZKCLI_SCRIPT = [
+    (None, event("None", "null")),
+    ("ls /", [r"^\[zookeeper\]$"]),
+    ("create /a hello", ["^Created /a$"]),
+    ("create /a again", ["^Node already exists: /a$"]),
+    ("get /a", ["^hello$"]),
+    ("get -s /a", ["^hello$", *stat(length=5)]),
+    ("stat /a", stat(length=5)),
+    ("set -s /a 'two words'", stat(version=1, length=9)),
+    ("get /a", ["^two words$"]),
+    ("set -v 7 /a x", ["^version No is not valid : /a$"]),
+    ("create -s /a/s- x", ["^Created /a/s-0000000000$"]),
+    ("create -s /a/s- y", ["^Created /a/s-0000000001$"]),
+    ("create -e /e mine", ["^Created /e$"]),
+    ("create -e -s /e- mine", ["^Created /e-0000000002$"]),
+    ("create /e/child", ["^Ephemerals cannot have children: /e/child$"]),
+    ("stat /e", stat(owner=r"0x[1-9a-f][0-9a-f]*", length=4)),
+    ("create -c /box", ["^Created /box$"]),
+    ("create -t 60000 /ttl v", ["^Created /ttl$"]),
+    ("create -t 60000 -s /ttl- v", ["^Created /ttl-0000000005$"]),
+    ("create /deep/er", ["^Node does not exist: /deep/er$"]),
+    ("create nopath", ["^Path must start with / character$"]),
+    ("create /a/../b", [r'^Invalid path string "/a/\.\./b" caused by relative paths not allowed @4$']),
+    ("ls /a", [r"^\[s-0000000000, s-0000000001\]$"]),
+    ("ls -s /a", [r"^\[s-0000000000, s-0000000001\]$", *stat(version=1, cversion=2, length=9, children=2)]),
+    ("ls -R /a", ["^/a$", "^/a/s-0000000000$", "^/a/s-0000000001$"]),
+    ("getAllChildrenNumber /a", ["^2$"]),
+    ("getEphemerals /", [r"^\[(/e, /e-0000000002|/e-0000000002, /e)\]$"]),
+    ("getEphemerals /e-", [r"^\[/e-0000000002\]$"]),
+    ("get /nope", ["^Node does not exist: /nope$"]),
+    ("stat /nope", ["^Node does not exist: /nope$"]),
+    ("ls /nope", ["^Node does not exist: /nope$"]),
+    ("delete /a", ["^Node not empty: /a$"]),
+    ("delete -v 5 /e", ["^version No is not valid : /e$"]),
+    ("delete /nope", ["^Node does not exist: /nope$"]),
+    # Access control.
+    ("getAcl /a", ["^'world,'anyone$", "^: cdrwa$"]),
+    ("create /open o world:anyone:r,ip:127.0.0.1:cdrwa", ["^Created /open$"]),
+    ("getAcl -s /open", ["^'world,'anyone$", "^: r$", "^'ip,'127.0.0.1$", "^: cdrwa$", *stat(length=1)]),
+    ("setAcl /a bogus", ["^bogus does not have the form scheme:id:perm$", "^Acl is not valid : "]),
+    ("setAcl /a foo:bar:r", ["^Acl is not valid : /a$"]),
+    ("create /secret s", ["^Created /secret$"]),
+    ("setAcl -s /secret digest:u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=:cdrwa", stat(acl=1, length=1)),
+    ("get /secret", ["^Insufficient permission : /secret$"]),
+    ("addauth digest u:p", []),
+    ("whoami", ["^Auth scheme: User$", "^ip: 127.0.0.1$", "^digest: u$"]),
+    ("get /secret", ["^s$"]),
+    ("setAcl -R /secret auth::cdrwa", []),
+    ("getAcl /secret", ["^'digest,'u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=$", "^: cdrwa$"]),
+    # Watches.
+    ("get -w /a", ["^two words$"]),
+    ("set /a three", event("NodeDataChanged", "/a")),
+    ("ls -w /a", [r"^\[s-0000000000, s-0000000001\]$"]),
+    ("create /a/new", event("NodeChildrenChanged", "/a")),
+    ("stat -w /later", ["^Node does not exist: /later$"]),
+    ("create /later", event("NodeCreated", "/later")),
+    ("stat -w /later", stat()),
+    ("delete /later", event("NodeDeleted", "/later")),
+    ("addWatch -m PERSISTENT /a", []),
+    ("set /a four", event("NodeDataChanged", "/a")),
+    ("set /a five", event("NodeDataChanged", "/a")),
+    ("removewatches /a", event("PersistentWatchRemoved", "/a")),
+    ("removewatches /a", ["^KeeperErrorCode = No such watcher for /a$"]),
+    ("addWatch -m PERSISTENT_RECURSIVE /box", []),
+    ("create /box/x", event("NodeCreated", "/box/x")),
+    ("create /box/x/y", event("NodeCreated", "/box/x/y")),
+    ("removewatches /box -a", event("PersistentWatchRemoved", "/box")),
+    ("printwatches", ["^printwatches is on$"]),
+    ("printwatches off", []),
+    ("printwatches", ["^printwatches is off$"]),
+    ("printwatches on", []),
+    # Quotas.
+    ("listquota /a", ["^absolute path is /zookeeper/quota/a/zookeeper_limits$", "^quota for /a does not exist.$"]),
+    ("setquota -n 3 /a", ["the count quota you create is less than the existing count:4"]),
+    ("setquota -B 1000 /a", []),
+    ("listquota /a", ["^absolute path is ", "^Output quota for /a count=3,bytes=-1=;byteHardLimit=1000;countHardLimit=-1$",
+                      "^Output stat for /a count=4,bytes=6$"]),
+    ("setquota -n 3 /a/new", ["^/a/new has a parent /a which has a quota$"]),
+    ("delquota -n /a", []),
+    ("listquota /a", ["^Output quota for /a count=-1,bytes=-1=;byteHardLimit=1000;countHardLimit=-1$"]),
+    ("delquota /a", []),
+    ("delquota /a", ["^Quota does not exist for /a$"]),
+    ("setquota -n 3 /nope", ["^/nope does not exist.$"]),
+    # The rest.
+    ("sync /", ["^Sync is OK$"]),
+    ("config", []),
+    ("reconfig -add server.9=127.0.0.1:1:2;3", ["^KeeperErrorCode = Reconfig is disabled"]),
+    ("reconfig", [r"^reconfig \[-s\] \[-v version\]"]),
+    ("version", ["^ZooKeeper CLI version: "]),
+    ("history", [r"^\d+ - version$", r"^\d+ - history$"]),
+    ("redo 1", ["^Node already exists: /a$"]),
+    ("redo 9999", ["^Command index out of range$"]),
+    ("nonsense", [r"^\tcreate \[-s\] \[-e\] \[-c\] \[-t ttl\] path \[data\] \[acl\]$", r"Command not found nonsense$"]),
+    ("deleteall /a", []),
+    ("get /a", ["^Node does not exist: /a$"]),
+    ("deleteall /box -b 1", []),
+    ("ls /", [r"^\[e, e-0000000002, open, secret, ttl, ttl-0000000005, zookeeper\]$"]),
+    ("connect {address}", ["^WatchedEvent state:Closed type:None path:null", *event("None", "null")]),
+    ("ls /", [r"^\[open, secret, ttl, ttl-0000000005, zookeeper\]$"]),
+    ("close", ["^WatchedEvent state:Closed type:None path:null"]),
+    ("ls /", ["^Not connected"]),
+    ("quit", []),
+]
+
+# Run alone: the words, the exit code, and what the client says.
+ZKCLI_ALONE = [
+    (["create", "/one", "data"], 0, "^Created /one$"),
+    (["get", "/one"], 0, "^data$"),
+    (["set", "/one", "with space"], 0, ""),
+    (["get", "-s", "/one"], 0, "^with space$"),
+    (["get", "/none"], 1, "^Node does not exist: /none$"),
+    (["delete", "-v", "9", "/one"], 1, "^version No is not valid : /one$"),
+    (["nonsense"], 127, "Command not found nonsense$"),
+    (["deleteall", "/one"], 0, ""),
+]
+
+CLI_MT_SCRIPT = [
+    (None, ["Watcher SESSION_EVENT state = CONNECTED_STATE", "Got a new session id: 0x"]),
+    ("create /c", [r"^\[/c\]: rc = 0$", "name = /c$"]),
+    ("create /c", [r"^\[/c\]: rc = -110$"]),
+    ("set /c world", ["^/c: rc = 0"]),
+    ("get /c", ["^/c: rc = 0$", "value_len = 5$", "^world$", r"version=1\taversion=0$", "ephemeralOwner = 0$"]),
+    ("aget /c", ["^/c: rc = 0$", "value_len = 5$"]),
+    ("create2 /c2", [r"^\[/c2\]: rc = 0$", "name = /c2$", "czxid=", r"version=0\taversion=0$"]),
+    ("create +s /c/s-", [r"^\[/c/s-\]: rc = 0$", "name = /c/s-0000000000$"]),
+    ("create +e /ce", [r"^\[/ce\]: rc = 0$"]),
+    ("create +c /cc", [r"^\[/cc\]: rc = 0$"]),
+    ("create +t=60000 /ct", [r"^\[/ct\]: rc = 0$"]),
+    ("ls /c", ["^/c: rc = 0$", "s-0000000000$"]),
+    ("ls2 /c", ["^/c: rc = 0$", "s-0000000000$", "version=1"]),
+    # What exists prints nothing here.
+    ("exists /c2", []),
+    ("exists /nope", ["Error -101 for /nope"]),
+    ("get /nope", ["^/nope: rc = -101$"]),
+    ("wexists /w", ["Error -101 for /w"]),
+    ("create /w", ["Watcher CREATED_EVENT state = CONNECTED_STATE for path /w", "name = /w$"]),
+    ("wexists /w", []),
+    ("delete /w", ["Watcher DELETED_EVENT state = CONNECTED_STATE for path /w", "^/w: rc = 0$"]),
+    ("sync /c", [r"^\[/c\]: rc = 0$"]),
+    ("addauth digest u:p", []),
+    ("config", ["^/zookeeper/config: rc = 0$", "value_len = 0"]),
+    ("delete /c", ["^/c: rc = -111$"]),
+    ("delete /c/s-0000000000", ["^/c/s-0000000000: rc = 0$"]),
+    ("delete /c", ["^/c: rc = 0$"]),
+    ("quit", ["Quitting"]),
+]
+
+
+class Client:
+    """A client as a process: lines go in, lines come out (standard output and error together)."""
+
+    def __init__(self, command, name):
+        self.name = name
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                                        env={**os.environ, "JVMFLAGS": "-Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
+                                             "TZ": "UTC", "HOME": "/nonexistent"})
+        self.lines = queue.Queue()
+        threading.Thread(target=self._read, daemon=True).start()
+
+    def _read(self):
+        for line in self.process.stdout:
+            self.lines.put(line.decode(errors="replace").rstrip("\r\n"))
+        self.lines.put(None)
+
+    def type(self, line):
+        try:
+            self.process.stdin.write(line.encode() + b"\n")
+            self.process.stdin.flush()
+        except BrokenPipeError:
+            pass
+
+    def expect(self, patterns):
+        """None if they all came in their order, else what is missing and what came instead."""
+        deadline = time.monotonic() + LINE_SECONDS_MAX
+        seen = []
+        for pattern in patterns:
+            while True:
+                try:
+                    line = self.lines.get(timeout=max(0.01, deadline - time.monotonic()))
+                except queue.Empty:
+                    return f"no line matched {pattern!r} within {LINE_SECONDS_MAX:.0f} s; what came: {seen}"
+                if line is None:
+                    return f"it ended before a line matched {pattern!r}; what came: {seen}"
+                seen.append(line)
+                if re.search(pattern, line):
+                    break
+        return None
+
+    def end(self):
+        """Its exit code; it is made to end."""
+        self.process.stdin.close()
+        try:
+            return self.process.wait(LINE_SECONDS_MAX)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()
+            return "killed: it did not end by itself"
+
+
+def run_script(command, name, script, address):
+    """How many lines were right, and the complaints."""
+    client = Client(command, name)
+    complaints = []
+    for line, patterns in script:
+        if line is not None:
+            line = line.replace("{address}", address)
+            client.type(line)
+        complaint = client.expect(patterns)
+        if complaint:
+            complaints.append(f"{name}: {line or '(start)'}: {complaint}")
+            if client.process.poll() is not None:
+                break
+    code = client.end()
+    if code != 0:
+        complaints.append(f"{name}: ended with {code}")
+    return len(script), complaints
+
+
+def run_burst(command, begins_at_prompt):
+    """Our shell on a terminal, with lines that all come at once: as a paste (at the prompt), or as a script's that does not wait for one.
+    They are longer than one read of the line editor."""
+    lines = [f"set /burst {'x' * 50}{number}\nget /burst" for number in range(40)]
+    typed = "\n".join(["create /burst", *lines, "delete /burst", ""]).encode() + b"\x04"
+    master, slave = pty.openpty()
+    shell = subprocess.Popen([*command], stdin=slave, stdout=slave, stderr=slave, start_new_session=True,
+                             env={**os.environ, "TERM": "xterm", "HOME": "/nonexistent"})
+    os.close(slave)
+    shown = b""
+    deadline = time.monotonic() + LINE_SECONDS_MAX
+    is_typed = False
+    while time.monotonic() < deadline:
+        if not is_typed and (not begins_at_prompt or b") 0] " in shown):
+            os.write(master, typed)
+            is_typed = True
+        if not select.select([master], [], [], 0.1)[0]:
+            continue
+        try:
+            shown += os.read(master, 65536)
+        except OSError:
+            break  # the shell has ended
+    if shell.poll() is None and time.monotonic() >= deadline:
+        shell.kill()
+    code = shell.wait()
+    os.close(master)
+    # Answers stand alone on their lines; what was typed does not.
+    missing = [number for number in range(40) if f"\n{'x' * 50}{number}\r\n".encode() not in shown]
+    if code == 0 and not missing:
+        return 1, []
+    return 1, [f"shell, lines at once {'at the prompt' if begins_at_prompt else 'at the start'}: code {code}, no answers to {missing}, "
+               f"said: {shown[-1000:].decode(errors='replace')}"]
+
+
+def run_as_script(command, address):
+    """What scripts rely on: only answers on standard output, JSON, and errors that name the server."""
+    complaints = []
+    refused = f"127.0.0.1:{free_port()}"
+    stat = '"stat":{'
+    for server, words, code, out, err in [
+        (address, ["-q", "create", "/script", "data"], 0, "^$", "^Created /script\n$"),
+        (address, ["get", "/script"], 0, "^data\n$", "^Connecting to "),
+        (address, ["-q", "get", "/script"], 0, "^data\n$", "^$"),
+        (address, ["--json", "get", "/script"], 0, '^{"command":"get","data":"data","data_base64":"ZGF0YQ==","path":"/script",' + stat, ""),
+        (address, ["--json", "-q", "get", "/none"], 1, '"code":-101,"message":"Node does not exist: /none","name":"NONODE"', "^Node does"),
+        (address, ["-q", "delete", "/script"], 0, "^$", "^$"),
+        (refused, ["-q", "ls", "/"], 1, "^$", f"^cannot connect to {refused}: connection refused\n$"),
+        (refused, ["-q", "-timeout", "1000", "-waitforconnection", "ls", "/"], 1, "^$", f"^cannot connect to {refused}: connection refused\n$"),
+    ]:
+        done = subprocess.run([*command, "-server", server, *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+        if done.returncode != code or not re.search(out, done.stdout) or not re.search(err, done.stderr):
+            complaints.append(f"shell {' '.join(words)}: code {done.returncode} (wanted {code}), said: {done.stdout!r} and {done.stderr!r}")
+    return 8, complaints
+
+
+def run_alone(command, name, cases):
+    complaints = []
+    for words, code, pattern in cases:
+        done = subprocess.run([*command, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                              timeout=60, env={**os.environ, "JVMFLAGS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"})
+        text = done.stdout.decode(errors="replace")
+        if done.returncode != code or not re.search(pattern, text, re.MULTILINE):
+            complaints.append(f"{name} {' '.join(words)}: code {done.returncode} (wanted {code}), said: {text[-500:]}")
+    return len(cases), complaints
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--server", choices=["zoo", "apache"], default="zoo")
+    parser.add_argument("--client", choices=["zkcli", "cli_mt", "shell"], action="append")
+    options = parser.parse_args()
+    ours = os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
+    failed = False
+    for name in options.client or ["zkcli", "cli_mt", "shell"]:
+        begin = time.monotonic()
+        # extendedTypesEnabled: for TTL znodes; for Apache it is a system property of the same name.
+        flags = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dzookeeper.extendedTypesEnabled=true"]
+        with Server(options.server, {"extendedTypesEnabled": "true"}, jvm_flags=flags) as server:
+            if name == "cli_mt":
+                count, complaints = run_script([CLI_MT, server.address], name, CLI_MT_SCRIPT, server.address)
+            else:
+                command = [ZKCLI] if name == "zkcli" else [ours, "shell"]
+                command += ["-server", server.address]
+                count, complaints = run_script(command, name, ZKCLI_SCRIPT, server.address)
+                more, others = run_alone(command, name, ZKCLI_ALONE)
+                count, complaints = count + more, complaints + others
+                if name == "shell":
+                    for more, others in [run_burst(command, True), run_burst(command, False), run_as_script([ours, "shell"], server.address)]:
+                        count, complaints = count + more, complaints + others
+            if not server.alive():
+                complaints.append(f"the server ended:\n{server.log_tail()}")
+        for complaint in complaints:
+            print(f"WRONG {complaint}")
+        failed |= bool(complaints)
+        print(f"FIGURE {name} against {options.server}: {count - len(complaints)} of {count} lines as expected, "
+              f"{time.monotonic() - begin:.0f} s")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

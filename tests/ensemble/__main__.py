@@ -1,0 +1,607 @@
+"""Real servers as an ensemble, through what happens to ensembles, under the load of concurrent clients.
+
+    tests/py ensemble                                     three of ours (five, or with observers, where a scenario says so)
+    tests/py ensemble --kinds apache,apache,apache        Debian's, to see whether the tests themselves are right
+    tests/py ensemble --kinds zoo,apache,zoo              mixed
+    tests/py ensemble --only kill --only pause            those whose names contain one of the words
+    tests/py ensemble --long --rounds 20                  all of them, again and again
+    tests/py ensemble --parallel 2                        two scenarios at a time
+    tests/py ensemble --list
+
+After each scenario: every acknowledged write is there; each key's history is linearisable; no session has seen time go back, on
+whichever servers it was; ephemerals are those of living sessions; sequence numbers are unique; all members hold the same tree
+(data, ACLs, all of stat) at one zxid, and its digest. See tests/lib/load.py and history.py.
+
+Partitions need network namespaces (root); without them this says so and runs the rest.
+"""
+
+import os
+import re
+import socket
+import struct
+import subprocess
+import sys
+import time
+import unittest
+from contextlib import ExitStack, contextmanager
+
+from tests.faults import common
+from tests.faults.disk_full import fill, give_room
+from tests.lib import compare, history_test, reconfig
+from tests.lib.client import Gone
+from tests.lib.ensemble import CONFIG
+from tests.lib.frames import CLOSED, SILENT, Op, frame, path_watch, request
+from tests.lib.scenario import Skip, Wrong, arguments, run, scenario
+from tests.lib.servers import zoo_binary
+
+SCENARIOS = []
+EPHEMERAL = 1
+OBSERVER_INFO = 16
+# Where servers have to notice that one has fallen silent.
+SOON = {"syncLimit": 4}
+SYNC_SECONDS = CONFIG["tickTime"] * SOON["syncLimit"] / 1000
+
+
+def case(**more):
+    return scenario(SCENARIOS, **more)
+
+
+def others(ensemble, *ids):
+    return [identity for identity in ensemble.participants if identity not in ids]
+
+
+def back(ensemble, load, *ids):
+    """These start again; all serve, and all clients get on."""
+    ensemble.start(ids)
+    load.progress()
+
+
+# --- deaths --------------------------------------------------------------------------------------------
+
+@case()
+def kill_leader(ensemble, load):
+    """kill -9 of the leader, twice"""
+    for _ in range(2):
+        leader = ensemble.leader()
+        ensemble.kill(leader)
+        ensemble.wait_leader(but=[leader, None])
+        load.progress()
+        back(ensemble, load, leader)
+
+
+@case()
+def kill_follower(ensemble, load):
+    """kill -9 of a follower, twice; the others serve on"""
+    for _ in range(2):
+        leader = ensemble.leader()
+        follower = load_choice(load, others(ensemble, leader))
+        ensemble.kill(follower)
+        load.progress()
+        if ensemble.leader() != leader:
+            raise Wrong(f"{leader} led with a quorum, and leads no more:\n{ensemble.report()}")
+        back(ensemble, load, follower)
+
+
+def load_choice(load, choices):
+    return load.workers[0].chance.choice(sorted(choices))
+
+
+@case()
+def kill_all(ensemble, load):
+    """kill -9 of all at once, twice"""
+    for _ in range(2):
+        ensemble.kill(*ensemble.ids)
+        back(ensemble, load, *ensemble.ids)
+
+
+@case()
+def kill_quorum(ensemble, load):
+    """kill -9 of all but one: it must acknowledge nothing; then they return"""
+    survivor = load_choice(load, ensemble.participants)
+    ensemble.kill(*others(ensemble, survivor))
+    ensemble.wait("the survivor serves no more", lambda: ensemble[survivor].mode() is None)
+    before = load.acknowledged()
+    load.run_for(1.0)
+    if load.acknowledged() != before:
+        raise Wrong(f"one server without a quorum has acknowledged {load.acknowledged() - before} writes")
+    back(ensemble, load, *others(ensemble, survivor))
+
+
+@case(size=5)
+def five(ensemble, load):
+    """Of five, kill -9 of the leader and a follower at once; then of the next leader's two followers"""
+    leader = ensemble.leader()
+    ensemble.kill(leader, others(ensemble, leader)[0])
+    ensemble.wait_leader(but=[leader, None])
+    load.progress()
+    back(ensemble, load, leader, others(ensemble, leader)[0])
+    leader = ensemble.leader()
+    pair = others(ensemble, leader)[:2]
+    ensemble.kill(*pair)
+    load.progress()
+    back(ensemble, load, *pair)
+
+
+@case(size=4, observers={4})
+def observer(ensemble, load):
+    """An observer: killed, wiped; the leader and a follower killed; it follows on and serves clients"""
+    ensemble.kill(4)
+    load.progress()
+    back(ensemble, load, 4)
+    leader = ensemble.leader()
+    ensemble.kill(leader)
+    load.progress()
+    ensemble.kill(4)
+    ensemble.wipe(4)
+    back(ensemble, load, leader, 4)
+    ensemble.kill(4)
+    # Two of the three vote still: an observer's absence or presence changes nothing.
+    follower = others(ensemble, ensemble.leader())[0]
+    ensemble.kill(follower)
+    load.progress()
+    back(ensemble, load, 4, follower)
+
+
+# --- strangers -----------------------------------------------------------------------------------------
+
+def call(address, server):
+    """Calls itself this server, an observer, at a quorum port; what comes back until the leader waits for more or closes."""
+    data = struct.pack(">qiq", server, 0x10000, 0)
+    with socket.create_connection(address, timeout=10.0) as stranger:
+        stranger.sendall(struct.pack(">iqi", OBSERVER_INFO, 0, len(data)) + data + struct.pack(">i", -1))
+        return stranger.recv(1 << 16)
+
+
+# Without the limit silent connections would stay longer than the scenario waits.
+@case(config={"initLimit": 100})
+def strangers(ensemble, load):
+    """Silent connections fill the leader's quorum and election ports: a killed follower comes back; an unnamed server is refused"""
+    leader = ensemble.leader()
+    if ensemble[leader].kind != "zoo":
+        raise Skip("an Apache leader accepts every server")
+    host, quorum, election = ensemble.peer_address(leader).rsplit(":", 2)
+    follower = others(ensemble, leader)[0]
+    ensemble.kill(follower)
+    with ExitStack() as silent:
+        for number in range(700):
+            port = quorum if number < 600 else election
+            connection = silent.enter_context(socket.create_connection((host, int(port)), timeout=10.0))
+            # Some begin with the first bytes of a packet.
+            connection.sendall(b"\0" * (number % 3))
+        back(ensemble, load, follower)
+        if ensemble.leader() != leader:
+            raise Wrong("the leader has changed")
+        if call((host, int(quorum)), 77):
+            raise Wrong("a server that no configuration names was answered")
+
+
+# --- pauses --------------------------------------------------------------------------------------------
+
+@case(sure_sync=False, config=SOON)
+def pause_leader(ensemble, load):
+    """SIGSTOP of the leader until another leads, and then some; SIGCONT, twice"""
+    for _ in range(2):
+        leader = ensemble.leader()
+        ensemble.pause(leader)
+        ensemble.wait_leader(but=[leader, None])
+        load.progress()
+        load.run_for(SYNC_SECONDS / 2)
+        ensemble.resume(leader)
+        ensemble.wait_settled()
+        load.progress()
+
+
+@case(config=SOON)
+def pause_follower(ensemble, load):
+    """SIGSTOP of a follower for less than syncLimit, then for more"""
+    leader = ensemble.leader()
+    follower = load_choice(load, others(ensemble, leader))
+    for seconds in (SYNC_SECONDS / 3, SYNC_SECONDS * 1.7):
+        ensemble.pause(follower)
+        load.progress()
+        load.run_for(seconds)
+        ensemble.resume(follower)
+        ensemble.wait_settled()
+        load.progress()
+
+
+@case(sure_sync=False, quick=False, config=SOON)
+def pause_all(ensemble, load):
+    """SIGSTOP of all, longer than any timeout of theirs, as a suspended machine; they wake one by one"""
+    ensemble.pause(*ensemble.ids)
+    load.run_for(2 * SYNC_SECONDS)
+    for identity in ensemble.ids:
+        ensemble.resume(identity)
+        load.run_for(0.2)
+    ensemble.wait_settled()
+    load.progress()
+
+
+@case(size=4, observers={4}, config=SOON)
+def asleep(ensemble, load):
+    """A leader, follower or observer that was suspended (SIGSTOP) until its clients' sessions expired does not answer these clients"""
+    late = {}
+    leader = ensemble.leader()
+    for role, victim in (("follower", others(ensemble, leader)[0]), ("observer", 4), ("leader", leader)):
+        clients = [compare.connect(ensemble[victim], timeout_ms=1500) for _ in range(8)]
+        paths = [f"/asleep-{role}-{number}" for number in range(len(clients))]
+        for client, path in zip(clients, paths):
+            client.create(path, flags=EPHEMERAL)
+        ensemble.pause(victim)
+        ensemble.wait("all of its threads stand still", lambda: stands_still(ensemble[victim].pid))
+        other = next(identity for identity in others(ensemble, leader, victim))
+        ensemble.wait("the sessions are over", lambda: are_over(ensemble[other], clients, paths))
+        ensemble.resume(victim)
+        late[f"{role} ({ensemble[victim].kind})"] = answers_until_closed(ensemble, clients)
+        leader = ensemble.wait_settled()
+        load.progress()
+    told = f"answers to sessions that are over, and milliseconds until the last: {late}"
+    # Apache's servers answer for some hundred milliseconds.
+    if any(count for server, (count, _) in late.items() if "zoo" in server):
+        raise Wrong(told)
+    return told
+
+
+def stands_still(pid):
+    """Whether SIGSTOP has reached every thread."""
+    def state(thread):
+        with open(f"/proc/{pid}/task/{thread}/stat") as file:
+            return file.read().rpartition(")")[2].split()[0]
+    return all(state(thread) == "T" for thread in os.listdir(f"/proc/{pid}/task"))
+
+
+def are_over(member, clients, paths):
+    """Whether none of these ephemerals is left on this member. The clients ask for something in any case."""
+    for client in clients:
+        ask(client)
+    try:
+        witness = compare.connect(member)
+        left = [path for path in paths if witness.exists(path)]
+        witness.end()
+        return not left
+    except Gone:
+        return False
+
+
+def ask(client):
+    """Pings and reads, and waits for no answer."""
+    client.ping()
+    client.socket.send(frame(request(1, Op.EXISTS, path_watch("/", False))))
+
+
+def answers_until_closed(ensemble, clients):
+    """What these clients are answered with success until the last is closed: how many, and after how many milliseconds the last."""
+    begin, count, last_ms, left = time.monotonic(), 0, 0, list(clients)
+
+    def are_closed():
+        nonlocal count, last_ms
+        for client in list(left):
+            ask(client)
+            while (answer := client.socket.receive(0.0005)) not in (CLOSED, SILENT):
+                if answer[12:16] == bytes(4):
+                    count, last_ms = count + 1, round(1000 * (time.monotonic() - begin))
+            if answer == CLOSED:
+                left.remove(client)
+        return not left
+
+    ensemble.wait("the connections are closed", are_closed)
+    return count, last_ms
+
+
+# --- disks ---------------------------------------------------------------------------------------------
+
+@case()
+def wiped(ensemble, load):
+    """A follower, then the leader, comes back with an empty data folder"""
+    for role in ("follower", "leader"):
+        leader = ensemble.leader()
+        victim = leader if role == "leader" else load_choice(load, others(ensemble, leader))
+        ensemble.kill(victim)
+        load.progress()
+        ensemble.wipe(victim)
+        back(ensemble, load, victim)
+
+
+class SmallDisk:
+    """A server's data on a file system of 160 MB."""
+
+    def __init__(self, identity):
+        self.context = common.mounted("ext4")
+        try:
+            self.point = self.context.__enter__()
+        except common.Skip as reason:
+            raise Skip(str(reason)) from None
+        self.folders = {identity: os.path.join(self.point, "data")}
+
+    def close(self):
+        self.context.__exit__(None, None, None)
+
+
+@case(prepare=lambda: SmallDisk(1))
+def full_disk(ensemble, load):
+    """The disk of one member is full: the others serve; with room it returns, if need be by a restart"""
+    return with_full_disk(ensemble, load, 1)
+
+
+@case(prepare=lambda: SmallDisk(3))
+def full_disk_of_leader(ensemble, load):
+    """The same of the leader: another takes its office over"""
+    while (leader := ensemble.leader()) != 3:
+        ensemble.kill(leader)
+        ensemble.wait_leader(but=[leader, None])
+        back(ensemble, load, leader)
+    return with_full_disk(ensemble, load, 3)
+
+
+@case()
+def hanging_disk(ensemble, load):
+    """A follower's disk hangs for four seconds under many clients: the others serve, and it goes on when the disk does"""
+    if ensemble[1].kind != "zoo":
+        raise Skip("only our disks hang on purpose")
+    leader = ensemble.leader()
+    follower = load_choice(load, others(ensemble, leader))
+    ensemble.stop(follower)
+    ensemble[follower].fault = "hang:300"
+    back(ensemble, load, follower)
+    addresses = ["{}:{}".format(*ensemble.addresses()[identity]) for identity in (leader, follower)]
+    # Many batches from the leader, and requests of many clients of its own, that come one by one.
+    with (writing(addresses[0], connections=64, outstanding=1, data=100),
+          writing(addresses[1], connections=1500, outstanding=1, data=100, rate=3000)):
+        wait_for_writes(ensemble, leader, 100_000)
+        ensemble.wait("the follower serves", lambda: ensemble[follower].mode() == "follower")
+    load.progress()
+
+
+def with_full_disk(ensemble, load, identity):
+    disk = os.path.dirname(ensemble[identity].data_folder)
+    fill(disk)
+    ensemble.note(f"the disk of server {identity} is full")
+    ended = ensemble.allow_end(identity)
+    # Enough to need more room than the server has laid by.
+    for _ in range(2):
+        grow(ensemble, 20 if ensemble[identity].kind == "zoo" else 2)
+        load.progress()
+    ensemble.wait_leader(but=[identity, None])
+    load.progress()
+    what = "it ended" if ended() else "it ran on"
+    give_room(disk)
+    ensemble.note("there is room again")
+    ensemble.forbid_end(identity)
+    if ended():
+        ensemble.kill(identity)
+        ensemble.spawn([identity])
+    ensemble.wait_settled()
+    load.progress()
+    return what
+
+
+def grow(ensemble, megabytes):
+    """Writes so much through whoever serves, and takes it away."""
+    from tests.lib.client import Client, Gone, Refused
+    made = 0
+    while made < megabytes * 16:
+        leader = ensemble.wait_leader(but=[None])
+        host, port = ensemble.addresses()[leader]
+        try:
+            client = Client(host, port, answer_seconds=5.0)
+            while made < megabytes * 16:
+                path = f"/ballast-{ensemble.sequence()}"
+                if client.create(path, os.urandom(64 << 10))[0] != 0 or client.delete(path) != 0:
+                    break
+                made += 1
+            client.end()
+        except (Gone, Refused):
+            pass
+
+
+@case()
+def wiped_under_full_load(ensemble, load):
+    """A follower without data comes back while clients write as fast as they can, with all that was written meanwhile before it serves"""
+    leader = ensemble.leader()
+    follower = load_choice(load, others(ensemble, leader))
+    ensemble.kill(follower)
+    ensemble.wipe(follower)
+    host, port = ensemble.addresses()[leader]
+    with writing(f"{host}:{port}", data=10_000) as is_writing:
+        wait_for_writes(ensemble, leader, 2_000)
+        known = ensemble[follower].log_length()
+        ensemble.spawn([follower])
+        ensemble.wait("the leader's state", lambda: "installing snapshot from leader" in ensemble[follower].log(known)
+                      or ensemble[follower].mode() == "follower")
+        # As a great state on a slow disk would take: some two hundred megabytes are on their way to it.
+        ensemble.pause(follower)
+        wait_for_writes(ensemble, leader, 20_000)
+        ensemble.resume(follower)
+        ensemble.wait("the follower is back", lambda: ensemble[follower].mode() == "follower" or not is_writing())
+        if not is_writing():
+            raise Wrong(f"{follower} did not come back before the load was over\n{ensemble.report()}")
+        if "stopped following" in ensemble[follower].log(known):
+            raise Wrong(f"{follower} needed more than one attempt\n{ensemble.report()}")
+    load.progress()
+
+
+@case(config={"tickTime": 500, "initLimit": 2, "syncLimit": 12})
+def slow_installation(ensemble, load):
+    """A follower without data joins at the first attempt under load, although installing the snapshot takes far longer than initLimit"""
+    if ensemble[1].kind != "zoo":
+        raise Skip("an Apache leader does not wait longer than initLimit")
+    leader = ensemble.leader()
+    follower = load_choice(load, others(ensemble, leader))
+    ensemble.kill(follower)
+    ensemble.wipe(follower)
+    # One of the syncs of the state takes four seconds, and initLimit is one.
+    ensemble[follower].fault = "hang:10"
+    host, port = ensemble.addresses()[leader]
+    with writing(f"{host}:{port}", keys=5_000, data=10_000, rate=500) as is_writing:
+        wait_for_writes(ensemble, leader, 6_500)
+        known = ensemble[follower].log_length()
+        ensemble.spawn([follower])
+        ensemble.wait("the follower is back", lambda: ensemble[follower].mode() == "follower" or not is_writing())
+        if not is_writing():
+            raise Wrong(f"{follower} did not come back before the load was over\n{ensemble.report()}")
+        if "stopped following" in ensemble[follower].log(known):
+            raise Wrong(f"{follower} needed more than one attempt\n{ensemble.report()}")
+    load.progress()
+
+
+def wait_for_writes(ensemble, leader, count):
+    """Until so many more are committed."""
+    def zxid():
+        found = re.search(r"^Zxid: 0x(\w+)", ensemble[leader].ask("srvr"), re.MULTILINE)
+        return int(found.group(1), 16) if found else 0
+    due = zxid() + count
+    ensemble.wait(f"{count} writes", lambda: zxid() >= due)
+
+
+@contextmanager
+def writing(address, **options):
+    """`zoo-server bench` writes for a minute at most, or until the block ends; gives what says whether it still does."""
+    options = {"connections": 8, "outstanding": 64, "keys": 1000, "duration": "60s", **options}
+    words = ["set", "--hosts", address, "--keep", *(word for key, value in options.items() for word in (f"--{key}", str(value)))]
+    process = subprocess.Popen([zoo_binary(), "bench", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    try:
+        yield lambda: process.poll() is None
+    finally:
+        process.kill()
+        process.wait()
+
+
+# --- restarts ------------------------------------------------------------------------------------------
+
+@case(sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
+def rolling_restart(ensemble, load):
+    """Each member restarted in turn, in order (SIGTERM), the leader too; no client loses its session"""
+    for identity in ensemble.ids:
+        ensemble.stop(identity)
+        load.progress()
+        back(ensemble, load, identity)
+
+
+@case(sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000}, quick=False)
+def rolling_kill(ensemble, load):
+    """Each member killed (-9) and started in turn; no client loses its session"""
+    for identity in ensemble.ids:
+        ensemble.kill(identity)
+        load.progress()
+        back(ensemble, load, identity)
+
+
+# --- reconfigurations ------------------------------------------------------------------------------------
+
+@case(size=4, start=(1, 2, 3), initial=(1, 2, 3), config=reconfig.CONFIG)
+def reconfigured(ensemble, load):
+    """A fourth joins; the leader is removed, then demoted; a follower observes for a while; all restart; the first comes back"""
+    return reconfig.growing_and_shrinking(ensemble, load)
+
+
+# --- partitions ----------------------------------------------------------------------------------------
+
+@case(network="namespaces", sure_sync=False, config=SOON)
+def leader_cut_off(ensemble, load):
+    """The leader reaches no other and no other reaches it, clients reach all; then it returns"""
+    leader = ensemble.leader()
+    ensemble.cut({leader}, others(ensemble, leader))
+    ensemble.wait_leader(but=[leader, None])
+    load.progress()
+    ensemble.wait("the old leader steps down", lambda: ensemble[leader].mode() is None)
+    ensemble.heal()
+    ensemble.wait_settled()
+    load.progress()
+
+
+@case(network="namespaces", config=SOON)
+def follower_cut_off(ensemble, load):
+    """A follower reaches no one; then it returns"""
+    leader = ensemble.leader()
+    follower = load_choice(load, others(ensemble, leader))
+    ensemble.cut({follower}, others(ensemble, follower))
+    ensemble.wait("the follower serves no more", lambda: ensemble[follower].mode() is None)
+    load.progress()
+    ensemble.heal()
+    ensemble.wait_settled()
+    load.progress()
+
+
+@case(network="namespaces", sure_sync=False, config=SOON)
+def leader_is_not_heard(ensemble, load):
+    """One way: what the leader sends is lost, what the others send arrives"""
+    leader = ensemble.leader()
+    ensemble.cut({leader}, others(ensemble, leader), one_way=True)
+    ensemble.wait_leader(but=[leader, None])
+    load.progress()
+    ensemble.heal()
+    ensemble.wait_settled()
+    load.progress()
+
+
+@case(network="namespaces", sure_sync=False, config=SOON)
+def leader_does_not_hear(ensemble, load):
+    """One way: what the others send to the leader is lost, what it sends arrives"""
+    leader = ensemble.leader()
+    ensemble.cut(others(ensemble, leader), {leader}, one_way=True)
+    ensemble.wait("the leader steps down", lambda: ensemble[leader].mode() != "leader")
+    load.run_for(SYNC_SECONDS)
+    ensemble.heal()
+    ensemble.wait_settled()
+    load.progress()
+
+
+@case(network="namespaces", sure_sync=False, config=SOON)
+def all_cut_off(ensemble, load):
+    """No one reaches anyone: nothing is acknowledged; then all return"""
+    for identity in ensemble.ids:
+        ensemble.cut({identity}, [other for other in ensemble.ids if other > identity])
+    ensemble.wait("no one serves", lambda: not any(ensemble.modes().values()))
+    before = load.acknowledged()
+    load.run_for(1.0)
+    if load.acknowledged() != before:
+        raise Wrong(f"{load.acknowledged() - before} writes were acknowledged without a quorum")
+    ensemble.heal()
+    ensemble.wait_settled()
+    load.progress()
+
+
+@case(network="namespaces", size=5, sure_sync=False, config=SOON)
+def split(ensemble, load):
+    """Five, split in two with the leader and three without: the three go on; then the other way round"""
+    for _ in range(2):
+        leader = ensemble.leader()
+        minority = {leader, others(ensemble, leader)[0]}
+        ensemble.cut(minority, others(ensemble, *minority))
+        ensemble.wait_leader(but=[*minority, None])
+        load.progress()
+        ensemble.wait("the minority serves no more", lambda: not any(ensemble[identity].mode() for identity in minority))
+        ensemble.heal()
+        ensemble.wait_settled()
+        load.progress()
+
+
+@case(network="namespaces", sure_sync=False, quick=False, config=SOON)
+def bridge(ensemble, load):
+    """Two members that reach only the third"""
+    leader = ensemble.leader()
+    middle = load_choice(load, others(ensemble, leader))
+    third = others(ensemble, leader, middle)[0]
+    ensemble.cut({leader}, {third})
+    load.run_for(2 * SYNC_SECONDS)
+    load.progress()
+    ensemble.heal()
+    ensemble.wait_settled()
+    load.progress()
+
+
+def self_test():
+    suite = unittest.defaultTestLoader.loadTestsFromModule(history_test)
+    return unittest.TextTestRunner(verbosity=0, stream=sys.stdout).run(suite).wasSuccessful()
+
+
+def main():
+    options = arguments(__doc__).parse_args()
+    if not options.list and not options.one and not self_test():
+        print("WRONG the judges do not bite: their verdict is worth nothing")
+        return 1
+    return run("ensemble", SCENARIOS, __doc__, options)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,524 @@
+"""Ensembles of Debian's Apache ZooKeeper servers and ours, mixed, under the load of concurrent clients.
+
+    tests/py mixed                                   the matrix
+    tests/py mixed --only sync --only replacement
+    tests/py mixed --stand-in apache                 Apache plays our part too, to see whether the tests themselves are right
+    tests/py mixed --long --rounds 20 --parallel 2
+    tests/py mixed --list
+
+In the names: A is Apache's, Z is ours, in the order of the server ids; a small letter is an observer. After each scenario the same
+must hold as in tests/py ensemble; above all, every znode with its data, ACLs and all of its stat is the same on all members at
+one zxid, and so is the digest that each server keeps. Each scenario prints its outcome in a line that begins with TABLE.
+"""
+
+import os
+import signal
+import sys
+import time
+
+from tests.lib import reconfig
+from tests.lib.client import BAD_VERSION, NO_NODE, OK, Client, Gone, Refused
+from tests.lib.compare import ttl_owner
+from tests.lib.frames import (
+    ALL,
+    OPEN,
+    READ,
+    Op,
+    Reader,
+    create_body,
+    create_ttl_body,
+    multi_body,
+    path_version,
+    path_watch,
+    session_password,
+    set_acl_body,
+    set_data_body,
+    string,
+)
+from tests.lib.scenario import Wrong, arguments, run, scenario
+
+SCENARIOS = []
+KINDS = {"A": "apache", "Z": "zoo"}
+# With the factor at -1 Apache's leader sends no DIFF out of its log files: whoever is behind its newest gets a SNAP.
+CONFIG = {"extendedTypesEnabled": "true", "znode.container.checkIntervalMs": 500, "snapshotSizeFactor": -1}
+COMMIT_LOG = 2000            # of Apache's leader; more than the load writes while one server starts
+SHORT_MS, LONG_MS = 500, 3_600_000
+# What the logs say: Apache's learner and leader, our learner. (Apache's leader is silent about a TRUNC, our leader about all; with
+# only ours to hear, our learner says it.)
+MODES = {"Getting a diff from the leader": "DIFF", "Getting a snapshot from leader": "SNAP",
+         "Truncating log to get in sync": "TRUNC", "Sending DIFF zxid": "DIFF", "Sending snapshot last zxid": "SNAP",
+         "truncated the log at the leader's request": "TRUNC", 'synchronised_by="SNAP"': "SNAP", 'synchronised_by="DIFF"': "DIFF"}
+
+SYNC = {"start": (2, 3), "config": {"commitLogCount": COMMIT_LOG}, "load": {"pace": 0.02, "leave": 0.0, "session_ms": 60_000}}
+
+
+def each_of(letters, **more):
+    """The scenario with each of these ensembles."""
+    def add(function):
+        for word in letters.split():
+            kinds = tuple(KINDS[letter.upper()] for letter in word)
+            observers = {at + 1 for at, letter in enumerate(word) if letter.islower()}
+            scenario(SCENARIOS, size=len(word), kinds=kinds, observers=observers, name=f"{function.__name__} {word}",
+                     config=CONFIG | more.get("config", {}), **{k: v for k, v in more.items() if k != "config"})(function)
+        return function
+    return add
+
+
+def kind(ensemble, identity):
+    return {"apache": "Apache", "zoo": "ours"}[ensemble[identity].kind]
+
+
+def leads(ensemble, identity):
+    if (leader := ensemble.wait_settled()) != identity:
+        raise Wrong(f"{identity} should lead, {leader} does:\n{ensemble.report()}")
+
+
+def back(ensemble, load, *ids):
+    ensemble.start(ids)
+    load.progress()
+
+
+def client_of(ensemble, identity, **more):
+    """A session on this member, as soon as it takes one."""
+    host, port = ensemble.addresses()[identity]
+
+    def connected():
+        try:
+            return Client(host, port, connect_seconds=5.0, **more)
+        except (Gone, Refused):
+            return None
+    return ensemble.wait(f"server {identity} takes a session", connected)
+
+
+def fence(client):
+    """From now on this session sees all that was acknowledged before: it has written since (a sync on Apache's leader would not do)."""
+    client.create("/fence")
+    if (err := client.set("/fence", b"")[0]) != OK:
+        raise Wrong(f"writing /fence: error {err}")
+
+
+# --- every kind of transaction, through every member -----------------------------------------------------
+
+def variety(ensemble):
+    """Every kind of transaction, through each member; what it answers, and watches from one member to another."""
+    fleeting = []
+    for identity in ensemble.running():
+        client = client_of(ensemble, identity)
+        top = f"/variety-{ensemble.sequence()}"
+        transactions(ensemble, identity, client, top)
+        for reader in ensemble.running():
+            watcher = client_of(ensemble, reader)
+            fence(watcher)
+            must(ensemble, None, watcher.exists(f"{top}/other"), f"{top}: the ephemeral of a closed session on {reader}")
+            must(ensemble, b"n", watcher.get(f"{top}/m")[1], f"{top}: the data written in a multi on {reader}")
+            watcher.ask(Op.GET_DATA, path_watch(top, True))
+            must(ensemble, OK, client.set(top, b"%d" % reader)[0], f"{top}: the error of a write")
+            fence(watcher)
+            must(ensemble, 1, watcher.events, f"{top}: events on {reader} before what caused them is read")
+            watcher.end()
+        client.end()
+        fleeting += [f"{top}/box", f"{top}/ttl"]
+    client = client_of(ensemble, ensemble.running()[0])
+    ensemble.wait(f"the leader removes {fleeting}", lambda: not any(client.exists(path) for path in fleeting))
+    client.end()
+
+
+def must(ensemble, due, found, what):
+    if found != due:
+        raise Wrong(f"{what}: {found}, it should be {due}\n{ensemble.report()}")
+
+
+def transactions(ensemble, identity, client, top):
+    def ask(op, body, due=OK):
+        _, err, answer = client.ask(op, body)
+        must(ensemble, due, err, f"{top} through {identity}: the error of opcode {op}")
+        return answer
+    ask(Op.CREATE, create_body(top, b"top", OPEN, 0))
+    ask(Op.CREATE2, create_body(f"{top}/two", None, [(READ, "world", "anyone"), (ALL, "ip", "10.0.0.0/8")], 0))
+    ask(Op.CREATE, create_body(f"{top}/n-", b"", OPEN, 2))
+    ask(Op.CREATE, create_body(f"{top}/e", b"e", OPEN, 1))
+    ask(Op.CREATE, create_body(f"{top}/en-", b"e", OPEN, 3))
+    ask(Op.CREATE_CONTAINER, create_body(f"{top}/box", b"", OPEN, 4))
+    ask(Op.CREATE, create_body(f"{top}/box/in", b"", OPEN, 0))
+    ask(Op.DELETE, path_version(f"{top}/box/in", -1))
+    ask(Op.CREATE_TTL, create_ttl_body(f"{top}/ttl", b"", OPEN, 5, SHORT_MS))
+    answer = ask(Op.CREATE_TTL, create_ttl_body(f"{top}/ttl-", b"", OPEN, 6, LONG_MS))
+    ensemble.hidden_owners[Reader(answer).string()] = ttl_owner(LONG_MS)
+    ask(Op.SET_ACL, set_acl_body(top, [(ALL, "world", "anyone"), (READ, "digest", "u:x")], -1))
+    ask(Op.SET_DATA, set_data_body(top, b"x" * 5000, 0))
+    ask(Op.SET_DATA, set_data_body(top, b"y", 0), BAD_VERSION)
+    ask(Op.DELETE, path_version(f"{top}/none", -1), NO_NODE)
+    ask(Op.SYNC, string("/"))
+    ask(Op.CREATE, create_body(f"{top}/gone", b"", OPEN, 0))
+    ask(Op.MULTI, multi_body([
+        (Op.CREATE, create_body(f"{top}/m", b"m", OPEN, 0)), (Op.SET_DATA, set_data_body(f"{top}/m", b"n", 0)),
+        (Op.CHECK, path_version(top, 1)), (Op.DELETE, path_version(f"{top}/gone", -1)),
+        (Op.CREATE2, create_body(f"{top}/m/n-", b"", OPEN, 2)), (Op.CREATE, create_body(f"{top}/me", b"", OPEN, 1))]))
+    client.ask(Op.MULTI, multi_body([(Op.CREATE, create_body(f"{top}/never", b"", OPEN, 0)), (Op.CHECK, path_version(top, 77))]))
+    must(ensemble, None, client.exists(f"{top}/never"), f"{top}: a znode of a multi that failed")
+    # A session that ends takes its ephemerals with it, on every member.
+    other = client_of(ensemble, identity)
+    other.create(f"{top}/other", b"", 1)
+    other.end()
+
+
+# --- the largest records ----------------------------------------------------------------------------------
+
+REQUEST_MAX = 0xfffff        # `jute.maxbuffer` of every server here
+
+
+def filled(op, count, bytes_of_one):
+    """As many of these operations as fit into one request."""
+    return [op(number) for number in range(min(count, (REQUEST_MAX - 64) // bytes_of_one))]
+
+
+def largest_records(ensemble, client, top):
+    """The largest record that a request can cause, of each kind."""
+    def ask(what, op, body, due=OK):
+        if len(body) + 8 > REQUEST_MAX:
+            raise Wrong(f"{what}: a request of {len(body)} bytes is longer than any server takes")
+        must(ensemble, due, client.ask(op, body)[1], f"{top}: the error of {what}")
+    data = b"x" * (REQUEST_MAX - 200)
+    ask("a create with much data", Op.CREATE, create_body(f"{top}/data", data, OPEN, 0))
+    ask("a set of much data", Op.SET_DATA, set_data_body(f"{top}/data", data, -1))
+    # The comparison of all members reads them in the end.
+    acl = [(READ, "world", "anyone")] + [(READ, "digest", f"u{number}:" + "x" * 1000) for number in range(1000)]
+    ask("a create with a long ACL", Op.CREATE, create_body(f"{top}/acl", b"", acl, 0))
+    ask("a long ACL", Op.SET_ACL, set_acl_body(f"{top}/data", acl, -1))
+    create = create_body(f"{top}/s", b"", OPEN, 2)
+    sequential = filled(lambda _: (Op.CREATE, create), 1 << 20, len(create) + 9)
+    ask(f"a multi of {len(sequential)} sequential creates", Op.MULTI, multi_body(sequential))
+    # They go again: the comparison of all members reads every znode.
+    created = client.children(top)
+    while names := [name for name in created if name.startswith("s")]:
+        deletes = filled(lambda number: (Op.DELETE, path_version(f"{top}/{names[number]}", -1)), len(names), 60)
+        ask(f"a multi of {len(deletes)} deletes", Op.MULTI, multi_body(deletes))
+        created = names[len(deletes):]
+    check = path_version(top, -1)
+    failing = filled(lambda _: (Op.CHECK, check), 1 << 20, len(check) + 9)[1:] + [(Op.CHECK, path_version(top, 77))]
+    ask("a long multi that fails", Op.MULTI, multi_body(failing))
+
+
+@each_of("AAZ")
+def largest(ensemble, load):
+    """Our leader writes the largest records of each kind; Apache's followers take them, also from their logs and by a DIFF"""
+    leads(ensemble, 3)
+    client = client_of(ensemble, 3)
+    client.create("/largest", b"")
+    largest_records(ensemble, client, "/largest")
+    # The end of a session names its ephemerals, as far as Apache's servers take the list.
+    for kilobytes in (900, 1100, 2100, 5000):
+        ending = client_of(ensemble, 3)
+        names = [f"/largest/{number}-" + "e" * 60_000 for number in range(kilobytes // 60)]
+        for name in names:
+            must(ensemble, OK, ending.ask(Op.CREATE, create_body(name, b"", OPEN, 1))[1], "the error of an ephemeral")
+        ending.end()
+        for identity in ensemble.ids:
+            reader = client_of(ensemble, identity)
+            fence(reader)
+            must(ensemble, None, reader.exists(names[0]), f"ephemerals of {kilobytes} KB of names on {identity}")
+            reader.end()
+    load.progress()
+    ensemble.kill(1)
+    client.create("/while-away", b"")
+    largest_records(ensemble, client, "/while-away")
+    client.end()
+    back(ensemble, load, 1)
+    leads(ensemble, 3)
+    ensemble.kill(1, 2)
+    back(ensemble, load, 1, 2)
+    return "Apache's followers took all records"
+
+
+# --- who leads -------------------------------------------------------------------------------------------
+
+@each_of("ZAA AZZ", start=(2, 3))
+@each_of("AAZ ZZA", start=(2, 3), quick=False)
+def lead(ensemble, load):
+    """Server 3 leads by its id, then server 1 by its zxid; all kinds of transactions through each member"""
+    leads(ensemble, 3)
+    back(ensemble, load, 1)
+    leads(ensemble, 3)
+    variety(ensemble)
+    ensemble.kill(3)
+    load.progress()
+    ensemble.kill(1, 2)
+    # 3 has missed what 1 has: the newer history leads, not the greater id.
+    ensemble.spawn([1, 3])
+    leads(ensemble, 1)
+    load.progress()
+    back(ensemble, load, 2)
+    variety(ensemble)
+    return f"led by {kind(ensemble, 3)} (by id), by {kind(ensemble, 1)} (by zxid)"
+
+
+# --- how one catches up ------------------------------------------------------------------------------------
+
+def sync_mode(ensemble, learner, since):
+    """DIFF, TRUNC or SNAP, as the logs of the two tell it; `since`: their lengths before."""
+    seen = set()
+    for identity in (learner, ensemble.leader()):
+        for line in ensemble[identity].log(since[identity]).splitlines():
+            # What a leader says of another learner does not count; of a snapshot it says only from which zxid on.
+            if identity == learner or "peer sid:" not in line or f"peer sid: {learner}" in line:
+                seen.update(mode for words, mode in MODES.items() if words in line)
+    # TRUNC is followed by the DIFF of what came after.
+    return next((mode for mode in ("TRUNC", "SNAP", "DIFF") if mode in seen), "?")
+
+
+def catch_up(ensemble, load, learner, due):
+    """Starts a server and looks how it gets what it lacks; then once more, to see that its disk has it too."""
+    since = {identity: ensemble[identity].log_length() for identity in ensemble.ids}
+    ensemble.start([learner])
+    load.go_on()
+    found = sync_mode(ensemble, learner, since)
+    if found != due:
+        raise Wrong(f"server {learner} should get a {due} from {ensemble.leader()}, it got {found}\n{ensemble.report()}")
+    ensemble.kill(learner)
+    back(ensemble, load, learner)
+
+
+def write_much(ensemble, identity):
+    """More than a leader keeps for a DIFF: in bytes (64 MiB of ours) and in number (of Apache's)."""
+    client = client_of(ensemble, identity)
+    client.create("/much", b"")
+    for op in ([set_data_body("/much", b"x" * 900_000, -1)] * 80, [set_data_body("/much", b"x", -1)] * (COMMIT_LOG + 200)):
+        for zxid, err, _ in client.ask_all(Op.SET_DATA, op, window=8 if len(op) == 80 else 200):
+            if err != OK:
+                raise Wrong(f"writing much: error {err}")
+    client.end()
+
+
+@each_of("ZZA AAZ", **SYNC)
+@each_of("ZAA AZZ", quick=False, **SYNC)
+def sync(ensemble, load):
+    """Led by 3, server 1 gets a DIFF, a SNAP (far behind) and a SNAP (wiped); led by 2, server 3 gets a TRUNC"""
+    leads(ensemble, 3)
+    back(ensemble, load, 1)
+    ensemble.kill(1)
+    load.progress()
+    catch_up(ensemble, load, 1, "DIFF")
+    leads(ensemble, 3)
+    ensemble.kill(1)
+    load.progress()
+    write_much(ensemble, 3)
+    catch_up(ensemble, load, 1, "SNAP")
+    leads(ensemble, 3)
+    ensemble.kill(1)
+    load.progress()
+    ensemble.wipe(1)
+    write_much(ensemble, 3)
+    catch_up(ensemble, load, 1, "SNAP")
+    truncate(ensemble, load)
+    learner, leader = kind(ensemble, 1), kind(ensemble, 3)
+    return (f"{leader} to {learner}: DIFF, SNAP; {kind(ensemble, ensemble.leader())} to {kind(ensemble, 3)}: TRUNC")
+
+
+def truncate(ensemble, load):
+    """The leader, 3, logs what no one else gets, dies, and finds another leading when it returns. Nothing may be written in
+    between: across a change of epoch Apache's leader sends no TRUNC, but a SNAP."""
+    load.hold()
+    client = client_of(ensemble, 3)
+    client.create("/marker")
+    client.end()
+    for _ in range(10):
+        leads(ensemble, 3)
+        marker = b"never acknowledged " + os.urandom(8).hex().encode()
+        if proposed_alone(ensemble, marker):
+            break
+        # It stepped down before it proposed anything, or a follower had it too: again, with all at one zxid.
+        ensemble.kill(*ensemble.ids)
+        ensemble.start([2, 3])
+        ensemble.start([1])
+    else:
+        raise Wrong(f"in ten trials the leader has logged nothing: there is nothing to truncate\n{ensemble.report()}")
+    ensemble.start([1, 2])
+    catch_up(ensemble, load, 3, "TRUNC")
+    for identity in ensemble.ids:
+        client = client_of(ensemble, identity)
+        fence(client)
+        if client.get("/marker")[1] == marker:
+            raise Wrong(f"what was never acknowledged, and truncated, is on {identity}")
+        client.end()
+
+
+def proposed_alone(ensemble, marker):
+    """Kills the followers, 1 and 2, and writes through the leader, 3, before it notices; then kills it. Whether it alone has logged it."""
+    # A session that expires is written too: this one lives long enough.
+    client = client_of(ensemble, 3, answer_seconds=1.0, timeout_ms=60_000)
+    for identity in (1, 2):
+        os.kill(ensemble[identity].pid, signal.SIGKILL)
+    time.sleep(0.01)  # until the signal has reached their other threads
+    try:
+        for _ in range(20):
+            client.push(Op.SET_DATA, set_data_body("/marker", marker, -1))
+        acknowledged = client.take()[1] == OK
+    except Gone:
+        acknowledged = False
+    client.drop()
+    ensemble.kill(1, 2)
+    ensemble.wait("the leader has stepped down", lambda: ensemble[3].mode() is None)
+    ensemble.kill(3)
+    at_followers = any(on_disk(ensemble[identity].data_folder, marker) for identity in (1, 2))
+    if acknowledged and not at_followers:
+        raise Wrong(f"a leader without followers has acknowledged a write\n{ensemble.report()}")
+    return not at_followers and on_disk(ensemble[3].data_folder, marker)
+
+
+def on_disk(folder, marker):
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with open(os.path.join(parent, name), "rb") as file:
+                if marker in file.read():
+                    return True
+    return False
+
+
+# --- long ends of sessions ------------------------------------------------------------------------------------
+
+def open_with_ephemerals(ensemble, identity, path, count, **more):
+    """A session on this member with so many ephemerals below this path."""
+    client = client_of(ensemble, identity, **more)
+    must(ensemble, OK, client.create(path, b"")[0], f"the error of {path}")
+    bodies = [multi_body([(Op.CREATE, create_body(f"{path}/{number}", b"", OPEN, 1)) for number in range(start, start + 1000)])
+              for start in range(0, count, 1000)]
+    for _, err, _ in client.ask_all(Op.MULTI, bodies, window=4):
+        must(ensemble, OK, err, f"the error of ephemerals below {path}")
+    return client
+
+
+@each_of("AZZ ZZa")
+def long_end(ensemble, load):
+    """Our leader ends sessions with 5,000 ephemerals, for clients of every member, while these serve others; and one expires"""
+    leads(ensemble, max(ensemble.participants))
+    for identity in ensemble.ids:
+        path = f"/ended-{identity}"
+        client = open_with_ephemerals(ensemble, identity, path, 5_000)
+        client.end()
+        reader = client_of(ensemble, identity)
+        must(ensemble, 0, reader.exists(path)["numChildren"], f"ephemerals of a closed session on {identity}")
+        reader.end()
+        load.progress()
+        path = f"/expired-{identity}"
+        open_with_ephemerals(ensemble, identity, path, 5_000, timeout_ms=4_000).drop()
+        reader = client_of(ensemble, identity)
+        ensemble.wait(f"{path} is empty", lambda: reader.exists(path)["numChildren"] == 0)
+        reader.end()
+    load.progress()
+
+
+# --- deaths and replacements -------------------------------------------------------------------------------
+
+@each_of("AZZ AAZ", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
+@each_of("ZAZ ZAA", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000}, quick=False)
+def kill_each(ensemble, load):
+    """kill -9 and restart of every member in turn"""
+    for identity in ensemble.ids:
+        ensemble.kill(identity)
+        load.progress()
+        back(ensemble, load, identity)
+
+
+@each_of("AAz ZZa")
+@each_of("AZz AZa", quick=False)
+def observe(ensemble, load):
+    """The observer killed, wiped, killed with a voter: it follows on and serves clients"""
+    variety(ensemble)
+    ensemble.kill(3)
+    load.progress()
+    back(ensemble, load, 3)
+    ensemble.kill(3)
+    write_much(ensemble, ensemble.wait_settled())
+    ensemble.wipe(3)
+    since = {identity: ensemble[identity].log_length() for identity in ensemble.ids}
+    back(ensemble, load, 3)
+    mode = sync_mode(ensemble, 3, since)
+    for voter in (1, 2):
+        ensemble.kill(voter, 3)
+        back(ensemble, load, voter, 3)
+    variety(ensemble)
+    return f"observed by {kind(ensemble, 3)}, {mode} after the wipe"
+
+
+@each_of("AAAz ZZZa", quick=False)
+def observe_four(ensemble, load):
+    """Three of one kind, an observer of the other: the leader killed, the observer killed and wiped"""
+    for wipe in (False, True):
+        leader = ensemble.leader()
+        ensemble.kill(leader)
+        load.progress()
+        ensemble.kill(4)
+        if wipe:
+            ensemble.wipe(4)
+        back(ensemble, load, leader, 4)
+        variety(ensemble)
+
+
+def replacement(ensemble, load, kinds, keeps_data=False):
+    for kind_of in kinds:
+        leader = ensemble.leader()
+        # The leader last, as an operator would: one change of leader instead of three.
+        for identity in sorted(ensemble.ids, key=lambda identity: identity == leader):
+            ensemble.replace(identity, kind_of, keeps_data)
+            load.progress()
+            back(ensemble, load, identity)
+            if keeps_data and ensemble[identity].kind == "zoo" and "imported version-2" not in ensemble[identity].log():
+                raise Wrong(f"{ensemble[identity].name} did not begin with the data of the server before")
+        variety(ensemble)
+
+
+@each_of("AAA", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
+def rolling_replacement(ensemble, load):
+    """Apache, then ours, then Apache, then ours: each server in turn takes over the data of the one before; no session lost"""
+    variety(ensemble)
+    replacement(ensemble, load, [ensemble.play_as("zoo"), "apache", ensemble.play_as("zoo")], keeps_data=True)
+
+
+@each_of("AAAAA", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000}, quick=False)
+def rolling_replacement_of_five(ensemble, load):
+    """Five servers, each in turn replaced by one with an empty data folder"""
+    replacement(ensemble, load, [ensemble.play_as("zoo"), "apache"])
+
+
+@each_of("ZZZ", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
+def replacement_by_apache(ensemble, load):
+    """Ours, then Apache, then ours: no session lost, although clients need new passwords; those of ours cannot be derived"""
+    for identity in ensemble.ids:
+        client = client_of(ensemble, identity)
+        guessed = [other for other in ensemble.ids if is_guessed(ensemble, other, client.session)]
+        must(ensemble, [], guessed, f"members that give the session of a client of {identity} to a stranger")
+        client.end()
+    replacement(ensemble, load, ["apache", "zoo"])
+
+
+def is_guessed(ensemble, identity, session):
+    """Whether this member gives the session to a client that knows only its id."""
+    host, port = ensemble.addresses()[identity]
+    try:
+        Client(host, port, session=session, password=session_password(session)).drop()
+    except Refused:
+        return False
+    return True
+
+
+# --- reconfigurations --------------------------------------------------------------------------------------
+
+@each_of("ZZZA AAAZ", start=(1, 2, 3), initial=(1, 2, 3), config=reconfig.CONFIG)
+@each_of("AZAZ ZAZA", start=(1, 2, 3), initial=(1, 2, 3), config=reconfig.CONFIG, quick=False)
+def reconfigured(ensemble, load):
+    """A fourth joins; the leader is removed, then demoted; a follower observes for a while; all restart; the first comes back"""
+    return reconfig.growing_and_shrinking(ensemble, load)
+
+
+@each_of("AAA ZZZ ZAZ", config=reconfig.CONFIG)
+def reconfiguration_refused(ensemble, load):
+    """What is no configuration, and what is none now: the same errors whoever leads, whoever is asked"""
+    return reconfig.refusals(ensemble, load)
+
+
+def main():
+    return run("mixed", SCENARIOS, __doc__, arguments(__doc__).parse_args())
+
+
+if __name__ == "__main__":
+    sys.exit(main())
