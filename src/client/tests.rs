@@ -1,4 +1,4 @@
-//! The client on a real socket, against a scripted server and against the embedded server.
+//! The client on a real socket, against a scripted server and against a real one.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -7,8 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::ZookeeperServer;
 use crate::ids::{SessionId, Zxid};
+use crate::server::node::Server;
+use crate::server::options::Options;
 use crate::wire::connect::{ConnectRequest, ConnectResponse};
 use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::{Put, Reader, put_frame};
@@ -308,9 +309,10 @@ fn a_listener_that_panics_closes_the_client() {
 /// Runs `test` with the address of a real server.
 fn with_server(test: impl FnOnce(&str) -> Result<(), Error>) {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut server = ZookeeperServer::new(directory.path());
-    server.start().expect("the server starts");
-    test(&server.address().expect("the server runs").to_string()).expect("all calls succeed");
+    let server = Server::start(Options::in_folder(directory.path())).expect("the server starts");
+    let result = test(&server.address().to_string());
+    server.stop();
+    result.expect("all calls succeed");
 }
 
 #[test]
