@@ -1,0 +1,129 @@
+//! Enforces two rules within the modules: functions fit on a screen, and files do not import each other in a circle.
+//!
+//! The checks read the text as `cargo fmt` lays it out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+/// From `fn` to the closing brace. There are no exceptions.
+const FUNCTION_LINES_MAX: usize = 80;
+
+/// A module's path, as in `["storage", "log"]`.
+type Module = Vec<String>;
+
+/// The text of every file in `src`, by module.
+fn sources() -> BTreeMap<Module, String> {
+    fn collect(folder: &Path, module: &[String], found: &mut BTreeMap<Module, String>) {
+        for entry in fs::read_dir(folder).expect("the folder can be read") {
+            let path = entry.expect("an entry").path();
+            let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
+            let inner = if name == "mod" { module.to_vec() } else { [module, &[name]].concat() };
+            if path.is_dir() {
+                collect(&path, &inner, found);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                found.insert(inner, fs::read_to_string(&path).expect("the file can be read"));
+            }
+        }
+    }
+    let mut found = BTreeMap::new();
+    collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &[], &mut found);
+    assert!(found.len() > 100, "only {} source files were found", found.len());
+    found
+}
+
+/// The first line and the number of lines of each function.
+fn functions(text: &str) -> Vec<(&str, usize)> {
+    let lines: Vec<&str> = text.lines().collect();
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let is_qualifier =
+        |word: &&str| word.starts_with("pub") || word.ends_with(')') || ["const", "async", "unsafe"].contains(word);
+    let begins = |line: &str| line.split_whitespace().find(|word| !is_qualifier(word)) == Some("fn");
+    let length = |at: usize| {
+        let ends = |line: &&str| indent(line) == indent(lines[at]) && line.ends_with(['}', ';']);
+        lines[at..].iter().position(ends).expect("a function ends") + 1
+    };
+    (0..lines.len()).filter(|at| begins(lines[*at])).map(|at| (lines[at].trim(), length(at))).collect()
+}
+
+#[test]
+fn functions_fit_on_a_screen() {
+    let sample = "impl A {\n    pub(in crate::a) const fn one(\n    ) {\n        {}\n    }\n    fn two();\n}";
+    assert_eq!(functions(sample), [("pub(in crate::a) const fn one(", 4), ("fn two();", 1)]);
+    let mut long = Vec::new();
+    for (module, text) in sources() {
+        for (line, length) in functions(&text).into_iter().filter(|(_, length)| *length > FUNCTION_LINES_MAX) {
+            long.push(format!("{}: {length} lines: {line}", module.join("::")));
+        }
+    }
+    assert!(long.is_empty(), "split these functions:\n{}", long.join("\n"));
+}
+
+/// Turns `a::{b, c::{d, e}}` into `a::b`, `a::c::d` and `a::c::e`.
+fn expand(tree: &str) -> Vec<String> {
+    let Some((prefix, list)) = tree.trim().split_once('{') else { return vec![tree.trim().to_owned()] };
+    let mut depth = 0;
+    let items = list.strip_suffix('}').unwrap_or(list).split(|letter| {
+        depth += i32::from(letter == '{') - i32::from(letter == '}');
+        letter == ',' && depth == 0
+    });
+    items.filter(|item| !item.trim().is_empty()).flat_map(expand).map(|item| format!("{prefix}{item}")).collect()
+}
+
+/// The paths that a file imports before its unit tests.
+fn imports(text: &str) -> Vec<String> {
+    let product = text.split("\nmod tests {").next().unwrap_or_default();
+    let starts = ["\nuse ", "\npub use ", "\npub(crate) use ", "\npub(super) use "];
+    let trees = starts.into_iter().flat_map(|start| product.split(start).skip(1));
+    trees.flat_map(|rest| expand(rest.split(';').next().unwrap_or_default())).collect()
+}
+
+/// The file that defines what `module` imports as `path`, following re-exports. `None` for other crates.
+fn resolve(all: &BTreeMap<Module, Vec<String>>, module: &[String], path: &str) -> Option<Module> {
+    let mut found = module.to_vec();
+    for (index, name) in path.split(" as ").next()?.split("::").enumerate() {
+        let inner = [&found[..], &[name.to_owned()]].concat();
+        match name {
+            "crate" => found.clear(),
+            "super" => drop(found.pop()),
+            "self" => {}
+            _ if all.contains_key(&inner) => found = inner,
+            _ if index == 0 => return None,
+            _ => {
+                let source = all.get(&found)?.iter().find(|path| path.rsplit([':', ' ']).next() == Some(name));
+                return source.filter(|_| name != "*").map_or(Some(found.clone()), |path| resolve(all, &found, path));
+            }
+        }
+    }
+    Some(found)
+}
+
+/// The modules that import themselves through others. A module and its submodules may use each other.
+fn in_circles(all: &BTreeMap<Module, Vec<String>>) -> Vec<String> {
+    let used_by = |module: &Module| -> Vec<Module> {
+        let used = all[module].iter().filter_map(|path| resolve(all, module, path));
+        used.filter(|other| !other.starts_with(module) && !module.starts_with(other)).collect()
+    };
+    let edges: BTreeMap<_, _> = all.keys().map(|module| (module, used_by(module))).collect();
+    let reaches_itself = |start: &&Module| {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![*start]);
+        while let Some(module) = next.pop() {
+            next.extend(edges.get(module).into_iter().flatten().filter(|other| seen.insert(*other)));
+        }
+        seen.contains(start)
+    };
+    all.keys().filter(reaches_itself).map(|module| module.join("::")).collect()
+}
+
+#[test]
+fn files_do_not_import_each_other_in_a_circle() {
+    let parse = |module: &str, text: &str| (module.split("::").map(str::to_owned).collect(), imports(text));
+    let sample =
+        [parse("m", "\npub use b::B;"), parse("m::a", "\nuse super::{B, c::C};"), parse("m::b", "\nuse crate::m::a;")];
+    assert_eq!(in_circles(&sample.into()), ["m::a", "m::b"]);
+
+    let is_test = |module: &Module| module.iter().any(|name| name == "tests" || name == "simulation");
+    let product = sources().into_iter().filter(|(module, _)| !is_test(module));
+    let found = in_circles(&product.map(|(module, text)| (module, imports(&text))).collect());
+    assert!(found.is_empty(), "move what these files share into a file of its own: {found:#?}");
+}
