@@ -43,7 +43,7 @@ fn settle(core: &mut LogCore, disk: &mut Ring, is_done: impl Fn(&Report) -> bool
 fn fill(folder: &Path, znodes: usize, snapshot: bool) {
     let mut disk = Ring::open(folder, &ring::Options::default()).expect("the folder opens");
     let recovered = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder");
-    let mut core = LogCore::open(&mut disk, Options::default(), &recovered.tail, 1).expect("the log begins");
+    let mut core = LogCore::open(&mut disk, Options::default(), &recovered.log, 1).expect("the log begins");
     let mut tree = Tree::new(tree::Options::default());
     let (mut builder, mut records, mut bytes) = (BatchBuilder::new(), 0, Vec::new());
     let mut changes = Vec::new();

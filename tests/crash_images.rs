@@ -111,9 +111,9 @@ fn recover(disk: &SimDisk) -> Result<Recovered, String> {
 impl<'a> Run<'a> {
     /// Opens what the disk holds; nothing if the power went while it did.
     fn open(script: &'a Script, disk: &SimDisk, force_sync: bool) -> Option<Self> {
-        let Recovered { tree, sessions, tail, .. } = recover(disk).expect("a disk that only lost power");
-        let at = tail.end.zxid.0;
-        let core = LogCore::open(&mut disk.clone(), options(force_sync), &tail, LOG_ID).ok()?;
+        let Recovered { tree, sessions, log, .. } = recover(disk).expect("a disk that only lost power");
+        let at = log.tail.end.zxid.0;
+        let core = LogCore::open(&mut disk.clone(), options(force_sync), &log, LOG_ID).ok()?;
         Some(Self {
             script,
             disk: disk.clone(),
@@ -220,7 +220,7 @@ fn play(script: &Script, disk: &SimDisk, force_sync: bool) -> (i64, i64, [usize;
 /// The image must hold a prefix of the script, at least as long as what was promised.
 fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &str) -> i64 {
     let recovered = recover(image).unwrap_or_else(|error| panic!("{what}: {error}"));
-    let end = recovered.tail.end.zxid.0;
+    let end = recovered.log.tail.end.zxid.0;
     assert!(end >= promised, "{what}: {promised} was reported as durable, {end} is there");
     assert!(end <= appended, "{what}: {end} is there, {appended} was ever appended");
     assert_eq!(recovered.tree.view().zxid(), Zxid(end), "{what}");
@@ -230,7 +230,7 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
     assert!(recovered.passed_over.is_empty(), "{what}: {:?}", recovered.passed_over);
     if end % 4 == 0 {
         let beside = recover_with(image, 2).unwrap_or_else(|error| panic!("{what}, with threads: {error}"));
-        assert_eq!(beside.tail, recovered.tail, "{what}, with threads");
+        assert_eq!(beside.log, recovered.log, "{what}, with threads");
         assert_eq!(beside.tree.view().digest(), script.digests[end as usize], "{what}, with threads");
         assert_eq!(beside.sessions, recovered.sessions, "{what}, with threads");
     }
@@ -288,8 +288,8 @@ fn every_operation_of_a_run_can_be_the_last() {
         for seed in 0..IMAGES {
             let what = format!("power cut before operation {operations} ({at}), image {seed}");
             let image = disk.crash_image(seed);
-            let tail = recover(&image).map(|recovered| recovered.tail);
-            torn += usize::from(tail.is_ok_and(|tail| tail.cut.is_some()));
+            let log = recover(&image).map(|recovered| recovered.log);
+            torn += usize::from(log.is_ok_and(|log| log.repairs.torn.is_some()));
             let end = check(&script, &image, promised, appended, &what);
             assert_eq!(check(&script, &image, end, end, &what), end, "{what}: reading changes nothing");
             go_on(&script, &image, seed, &what);

@@ -129,9 +129,9 @@ impl Member {
     /// Opens the folder; what is there must be what this member knows.
     fn open(&mut self) {
         let recovered = recover(&self.disk).expect("a folder that was left in order");
-        assert_eq!((recovered.tail.end.zxid, recovered.tree.view().digest()), self.history.end());
+        assert_eq!((recovered.log.tail.end.zxid, recovered.tree.view().digest()), self.history.end());
         self.tree = recovered.tree;
-        match LogCore::open(&mut self.disk, options(), &recovered.tail, 0x1111) {
+        match LogCore::open(&mut self.disk, options(), &recovered.log, 0x1111) {
             Ok(core) => self.core = Some(core),
             Err(_) => self.failed = true,
         }
@@ -186,7 +186,7 @@ impl Member {
                         let core = self.core.take().expect("it has just told");
                         match recovery::reload(core, &mut self.disk, &how_to_recover(), &mut |_| {}) {
                             Ok((core, recovered)) => {
-                                let found = (recovered.tail.end.zxid, recovered.tree.view().digest());
+                                let found = (recovered.log.tail.end.zxid, recovered.tree.view().digest());
                                 assert_eq!(found, self.history.end());
                                 self.tree = recovered.tree;
                                 self.core = Some(core);
@@ -347,7 +347,7 @@ fn play(disk: &SimDisk) -> Member {
 /// The image must hold one of the histories, at least as much of it as was promised.
 fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     let recovered = recover(image).unwrap_or_else(|error| panic!("{what}: {error}\n{:?}", image.files().keys()));
-    let found = (recovered.tail.end.zxid, recovered.tree.view().digest());
+    let found = (recovered.log.tail.end.zxid, recovered.tree.view().digest());
     assert!(recovered.passed_over.is_empty(), "{what}: {:?}", recovered.passed_over);
     assert_eq!(recovered.digest_mismatches.0, 0, "{what}");
     let fits = promise.histories.iter().find_map(|(history, least)| {

@@ -58,7 +58,7 @@ impl Writer {
     fn new(log_id: u64) -> Self {
         let disk = SimDisk::new(log_id);
         let recovered = recover(&disk).expect("an empty folder");
-        let core = LogCore::open(&mut disk.clone(), options(), &recovered.tail, log_id).expect("no fault");
+        let core = LogCore::open(&mut disk.clone(), options(), &recovered.log, log_id).expect("no fault");
         Self { disk, core, tree: recovered.tree, durable: Zxid::ZERO }
     }
 
@@ -374,14 +374,14 @@ fn no_damage_loses_anything_silently() {
         let folder = folder(0x1111_2222_3333_4444, end);
         let other_log = self::folder(0x5555_6666_7777_8888, end).files;
         let whole = recover(&SimDisk::with_files(folder.files.clone())).expect("a sound folder");
-        assert_eq!(whole.tail.end.zxid, folder.end);
-        assert_eq!(whole.tail.cut, None);
+        assert_eq!(whole.log.tail.end.zxid, folder.end);
+        assert_eq!(whole.log.repairs.torn, None);
         let mut table: BTreeMap<(String, &str), [usize; 2]> = BTreeMap::new();
         for (number, case) in cases(&folder, &other_log).into_iter().enumerate() {
             let mut files = folder.files.clone();
             (case.change)(&mut files);
             let disk = SimDisk::with_files(files);
-            let row = table.entry((kind_of_file(&case.file, &whole.tail), case.kind)).or_default();
+            let row = table.entry((kind_of_file(&case.file, &whole.log.tail), case.kind)).or_default();
             match recover(&disk) {
                 Ok(recovered) => {
                     row[0] += 1;
@@ -424,13 +424,13 @@ fn no_damage_loses_anything_silently() {
 }
 
 fn go_on(disk: &SimDisk, recovered: &Recovered, what: &str) {
-    let core = LogCore::open(&mut disk.clone(), options(), &recovered.tail, 1).expect("no fault");
-    let Recovered { tree, tail, .. } = recover(disk).unwrap_or_else(|error| panic!("{what}: opened, then {error}"));
-    assert_eq!(tail.end.zxid, recovered.tail.end.zxid, "{what}");
-    let mut writer = Writer { disk: disk.clone(), core, tree, durable: tail.end.zxid };
+    let core = LogCore::open(&mut disk.clone(), options(), &recovered.log, 1).expect("no fault");
+    let Recovered { tree, log, .. } = recover(disk).unwrap_or_else(|error| panic!("{what}: opened, then {error}"));
+    assert_eq!(log.tail.end.zxid, recovered.log.tail.end.zxid, "{what}");
+    let mut writer = Writer { disk: disk.clone(), core, tree, durable: log.tail.end.zxid };
     writer.create(3, 50);
     let end = writer.tree.view().zxid();
     let again = recover(&disk.crash_image(1)).unwrap_or_else(|error| panic!("{what}: went on, then {error}"));
-    assert_eq!(again.tail.end.zxid, end, "{what}: went on");
+    assert_eq!(again.log.tail.end.zxid, end, "{what}: went on");
     assert_eq!(tree::Options::default(), *again.tree.options());
 }

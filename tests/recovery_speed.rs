@@ -75,8 +75,8 @@ fn append(core: &mut LogCore, disk: &mut SimDisk, tree: &mut Tree) {
 fn a_million_znodes_come_back() {
     let mut disk = SimDisk::new(1);
     let recovered = recovery::recover(&mut disk.clone(), &recovery::Options::default(), &mut |_| {});
-    let Recovered { mut tree, tail, .. } = recovered.expect("an empty folder");
-    let mut core = LogCore::open(&mut disk, Options::default(), &tail, 1).expect("no fault");
+    let Recovered { mut tree, log, .. } = recovered.expect("an empty folder");
+    let mut core = LogCore::open(&mut disk, Options::default(), &log, 1).expect("no fault");
     let start = Instant::now();
     append(&mut core, &mut disk, &mut tree);
     println!("applied and appended: {:?}, {} MiB of files", start.elapsed(), disk.used() >> 20);

@@ -49,8 +49,8 @@ impl Log {
         assert!(disk.is_direct(), "{} refuses O_DIRECT: choose a folder on a real file system", folder.display());
         let recovered =
             recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("a sound folder");
-        let zxid = recovered.tail.end.zxid;
-        let core = LogCore::open(&mut disk, options, &recovered.tail, LOG_ID).expect("the log can begin");
+        let zxid = recovered.log.tail.end.zxid;
+        let core = LogCore::open(&mut disk, options, &recovered.log, LOG_ID).expect("the log can begin");
         Self {
             disk,
             core,

@@ -52,8 +52,8 @@ impl Writes {
         let mut disk = Discard::default();
         let mut recovered =
             recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder is sound");
-        recovered.tail.end.zxid = zxid;
-        let core = LogCore::open(&mut disk, core::Options::default(), &recovered.tail, 7).expect("nothing fails here");
+        recovered.log.tail.end.zxid = zxid;
+        let core = LogCore::open(&mut disk, core::Options::default(), &recovered.log, 7).expect("nothing fails here");
         let mut writes = Self {
             replica: Replica::new(options, pipeline, now()),
             core,

@@ -452,7 +452,7 @@ mod tests {
         let mut options = StorageOptions::new(0x5eed);
         options.core.segment_len = 1 << 20;
         options.core.record_len_max = 64 << 10;
-        let mut core = LogCore::open(&mut disk, options.core, &empty.tail, 0x5eed).expect("opened");
+        let mut core = LogCore::open(&mut disk, options.core, &empty.log, 0x5eed).expect("opened");
         let txn = Txn::Create(CreateTxn {
             path: "/a".into(),
             data: None,

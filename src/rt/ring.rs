@@ -67,8 +67,8 @@ use crate::rt::inbox::Doorbell;
 use crate::rt::selftest::{UringError, check_io_uring};
 use crate::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took, UNDER_WAY_MAX,
-    is_beside_snapshots,
 };
+use crate::storage::is_beside_snapshots;
 use crate::storage::log::marker::MARKER_NAME;
 use crate::storage::log::segment_sequence;
 

@@ -104,15 +104,15 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
              until there are enough valid snapshots"
         );
     }
-    if let Some(cut) = &recovered.tail.cut {
-        let (file, offset, bytes) = (&cut.file, cut.offset, cut.len);
+    if let Some(torn) = &recovered.log.repairs.torn {
+        let (file, offset, bytes) = (&torn.file, torn.offset, torn.len);
         tracing::warn!(
             target: "storage",
             file, offset, bytes, "truncated a torn write at the end of the log; it was never acknowledged"
         );
     }
-    if let Some(log_end) = recovered.tail.behind_snapshot {
-        let snapshot = recovered.tail.end.zxid;
+    if let Some(log_end) = recovered.log.repairs.behind_snapshot {
+        let snapshot = recovered.log.tail.end.zxid;
         tracing::warn!(
             target: "storage",
             %log_end, %snapshot,
@@ -120,7 +120,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
              lost the writes after the snapshot"
         );
     }
-    for note in &recovered.tail.notes {
+    for note in &recovered.log.repairs.notes {
         tracing::info!(target: "storage", note, "note from log recovery");
     }
     if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
@@ -134,7 +134,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         took_ms = clock::now().since(start).as_millis() as u64,
         "recovered"
     );
-    let core = LogCore::open(&mut *folder.disk, options.storage.clone(), &recovered.tail, options.log_id)?;
+    let core = LogCore::open(&mut *folder.disk, options.storage.clone(), &recovered.log, options.log_id)?;
     Ok(Recovered {
         tree: recovered.tree,
         sessions: recovered.sessions.into_iter().collect(),

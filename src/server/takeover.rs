@@ -120,13 +120,13 @@ fn own_end(disk: &mut dyn crate::storage::disk::Disk, options: &Options) -> Resu
         ..storage_folder::how_to_recover(options)
     };
     let mut reporter = Reporter::new();
-    let Recovered { tail, snapshot, epochs, history, .. } =
+    let Recovered { log, snapshot, epochs, history, .. } =
         recovery::recover(disk, &how, &mut |progress| reporter.tell(progress))?;
-    if snapshot.is_none() && tail.end.zxid == Zxid::ZERO {
+    if snapshot.is_none() && log.tail.end.zxid == Zxid::ZERO {
         return Ok(None);
     }
     let time = |(_, payload): &(Zxid, bytes::Bytes)| Some(TxnRecord::decode(payload).ok()?.header.time.0);
-    Ok(Some(OwnEnd { zxid: tail.end.zxid, epochs, time_ms: history.last().and_then(time) }))
+    Ok(Some(OwnEnd { zxid: log.tail.end.zxid, epochs, time_ms: history.last().and_then(time) }))
 }
 
 /// Saves the operator's decision to use our folder.
@@ -149,7 +149,7 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     let how = recovery::Options { is_member: false, ..storage_folder::how_to_recover(options) };
     let recovered = recovery::recover(disk, &how, &mut |_| {}).map_err(TakeoverError::Own)?;
     assert!(
-        recovered.tail.end.zxid == Zxid::ZERO,
+        recovered.log.tail.end.zxid == Zxid::ZERO,
         "our folder has data, and was to be replaced without being set aside"
     );
     let import = Import { found, epochs, apache };
@@ -162,7 +162,7 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
             tracing::warn!(target: "import", "writing the imported snapshot");
         }
     };
-    import::install(disk, import, &recovered.tail, options.storage.clone(), log_ids, &mut progress)
+    import::install(disk, import, &recovered.log, options.storage.clone(), log_ids, &mut progress)
         .map_err(TakeoverError::Own)?;
     // Recovery now builds the tree again on other threads, which cannot reuse the memory that this thread has freed.
     process::give_back_memory();

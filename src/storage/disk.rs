@@ -1,5 +1,5 @@
 //! The only I/O interface of storage: a data directory, seen as a flat set of files made of 4 KiB blocks. It may map to
-//! two real directories, one for the log and one for snapshots (see [`is_beside_snapshots`]).
+//! two real directories, one for the log and one for snapshots (see [`super::is_beside_snapshots`]).
 //!
 //! `rt` implements it with io_uring and O_DIRECT. Tests use a simulated disk that loses, tears and corrupts data. Most
 //! reads and directory operations are rare and block. Writes and slow operations are started with [`Disk::submit`] or
@@ -121,12 +121,6 @@ pub struct Took {
     pub write: Option<Duration>,
     /// From written until durable, or from submission if write and sync are combined. `None` if nothing was synced.
     pub sync: Option<Duration>,
-}
-
-/// Whether a file belongs in `dataDir`: snapshots, the record of their origin, and epoch files. All other files belong
-/// in `dataLogDir`, which defaults to the same directory.
-pub fn is_beside_snapshots(name: &str) -> bool {
-    name.starts_with("snapshot.") || name.starts_with(super::apache::origin::NAME) || super::epochs::is_epoch_file(name)
 }
 
 /// One data directory, owned by one thread. See the module documentation for the guarantees.

@@ -3,6 +3,7 @@
 //! Unlike recovery, a dump reports corruption as an item and continues, so that an operator sees how much data remains.
 //! It never modifies files.
 
+use super::blocking::read_range;
 use super::disk::{BLOCK_LEN, Disk};
 use super::error::StorageError;
 use super::image::{ImageRecord, ImageRecords};
@@ -10,7 +11,6 @@ use super::log::format::{
     FrameHeader, Position, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, SegmentHeader, is_zero, segment_name, segment_sequence,
 };
 use super::log::marker::{MARKER_LEN, MARKER_NAME, Marker, Markers};
-use super::log::read::read_range;
 use super::log::scan::{FrameCheck, Record, Tail, check_frame, check_tail};
 use super::snapshot::format::{field, snapshot_zxid};
 use super::snapshot::{SnapshotInfo, SnapshotReader};
@@ -278,7 +278,7 @@ pub fn fuzz(bytes: &[u8]) -> u64 {
             seen += segment.records_len() as u64;
         }
         if replay.remaining() == 0 {
-            seen += replay.finish(&mut disk).map_or(0, |tail| tail.end.offset);
+            seen += replay.finish(&mut disk).map_or(0, |(tail, _)| tail.end.offset);
         }
     }
     seen

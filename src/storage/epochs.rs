@@ -34,11 +34,10 @@
 //! If these files do not exist, Apache's decimal text files `acceptedEpoch` and `currentEpoch` are read. They are
 //! removed when the first epoch is saved.
 
-use super::core::perform_now;
+use super::blocking::{perform_now, read_range};
 use super::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
 use super::error::StorageError;
 use super::log::format::{get_u32, get_u64, is_zero, put_u32, put_u64};
-use super::log::read::read_range;
 use crate::ids::{Epoch, HistoryId, Zxid};
 
 /// Names of the two copies of the epoch file.

@@ -145,10 +145,10 @@ impl Storage {
         clock: Box<dyn FnMut() -> WallTime + Send>,
     ) -> Result<Self, StorageError> {
         let how = recovery::Options { tree: options.tree, ..recovery::Options::default() };
-        let Recovered { tree, sessions, tail, transactions, .. } = recovery::recover(disk.as_mut(), &how, &mut |_| {})?;
-        let core = LogCore::open(disk.as_mut(), options.core, &tail, options.log_id)?;
+        let Recovered { tree, sessions, log, transactions, .. } = recovery::recover(disk.as_mut(), &how, &mut |_| {})?;
+        let core = LogCore::open(disk.as_mut(), options.core, &log, options.log_id)?;
         Ok(Self {
-            durable: tail.end.zxid,
+            durable: log.tail.end.zxid,
             disk,
             core,
             tree,

@@ -18,6 +18,7 @@
 //! | [`sim_disk`] | in-memory disk with fault injection, for tests and the simulator |
 
 pub mod apache;
+mod blocking;
 pub mod core;
 pub mod disk;
 pub mod dump;
@@ -26,12 +27,16 @@ pub mod error;
 pub mod front_door;
 pub mod image;
 pub mod log;
+mod placement;
 pub mod recovery;
 pub mod sim_disk;
 pub mod snapshot;
+mod unrepaired;
 
 pub use core::{LogCore, Options};
 pub use epochs::Epochs;
 pub use error::StorageError;
 pub use front_door::{OperationError, Storage, StorageOptions};
+pub use placement::is_beside_snapshots;
 pub use recovery::{Recovered, reload};
+pub use unrepaired::UnrepairedLog;

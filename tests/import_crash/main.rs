@@ -83,7 +83,7 @@ fn torn_writes_leave_all_data_or_none() {
         let found = folder::read(&mut source.clone(), &mut source.clone(), &folder::Options::default(), &mut |_| {})?;
         let import = Import { found: found.expect("data"), epochs: Some(epochs_of(&apache, state.zxid)?), apache };
         let empty = recovery::recover(disk, &recovery::Options::default(), &mut |_| {})?;
-        install(disk, import, &empty.tail, small_segments().core, log_ids, &mut || {})
+        install(disk, import, &empty.log, small_segments().core, log_ids, &mut || {})
     };
     for seed in 0.. {
         let mut disk = SimDisk::new(seed);

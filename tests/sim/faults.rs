@@ -3,7 +3,7 @@
 //! The model has two limits. A disk rots only while the others hold everything that was ever committed. And fewer than a quorum lose their
 //! disks until those servers have their history again; each stays down until no leader waits for its answer.
 
-use zoo_server::storage::disk::is_beside_snapshots;
+use zoo_server::storage::is_beside_snapshots;
 use zoo_server::storage::sim_disk::SimDisk;
 use zoo_server::storage::snapshot::format::snapshot_zxid;
 

@@ -121,7 +121,7 @@ fn truncated(
     to: Zxid,
 ) -> Result<Option<Reloaded>, StorageError> {
     let recovered = recovery::recover(disk, options, &mut |_| {})?;
-    let mut core = LogCore::open(disk, storage, &recovered.tail, 1)?;
+    let mut core = LogCore::open(disk, storage, &recovered.log, 1)?;
     core.handle(Command::Truncate { to });
     let mut done = Vec::new();
     // A cut takes a handful of operations.

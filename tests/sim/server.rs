@@ -235,7 +235,7 @@ impl World {
     fn write_past(&mut self, server: usize, records: &[(Zxid, Vec<u8>)], epoch: Option<Epoch>) {
         let mut disk = self.servers[server].device.clone();
         let empty = recovery::recover(&mut disk, &self.recovery_options(), &mut |_| {}).expect("an empty disk");
-        let mut core = LogCore::open(&mut disk, self.storage_options(), &empty.tail, 1).expect("a sound disk");
+        let mut core = LogCore::open(&mut disk, self.storage_options(), &empty.log, 1).expect("a sound disk");
         let mut batch = BatchBuilder::new();
         records.iter().for_each(|(zxid, bytes)| batch.push(*zxid, bytes));
         core.handle(Command::Append(batch.finish().expect("at least one record")));
@@ -361,7 +361,7 @@ impl World {
         while let Some(segment) = replay.next_segment(disk)? {
             records.extend(segment.records().map(|record| Logged::new(record.zxid, record.payload)));
         }
-        if recovered.tail.behind_snapshot.is_some() {
+        if recovered.log.repairs.behind_snapshot.is_some() {
             // The log goes on behind the snapshot. What it has is void.
             (base, records) = (zxid, Vec::new());
         }
@@ -372,7 +372,7 @@ impl World {
         });
         let log_id = self.random.next();
         // Makes what was read durable, too: a start that fails here promises nothing (seed 316441).
-        let core = LogCore::open(disk, self.storage_options(), &recovered.tail, log_id)?;
+        let core = LogCore::open(disk, self.storage_options(), &recovered.log, log_id)?;
         let is_rotten = std::mem::take(&mut self.servers[server].is_rotten);
         let verdict = self.ledger.recovered(server, base, records, is_rotten);
         self.check(verdict);

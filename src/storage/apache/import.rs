@@ -7,12 +7,12 @@
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};
 use crate::ids::Zxid;
+use crate::storage::UnrepairedLog;
 use crate::storage::core::{Command, LogCore, Options, Report};
 use crate::storage::disk::Disk;
 use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::image::ImageSource;
-use crate::storage::log::LogTail;
 
 /// The epochs of Apache's server, for a member of an ensemble.
 ///
@@ -32,14 +32,14 @@ pub struct Import {
     pub apache: Standing,
 }
 
-/// Installs the state. `tail` is the end of our log, which must be empty. `log_ids` are random.
+/// Installs the state. `log` is our log, which must be empty. `log_ids` are random.
 ///
 /// # Errors
 /// If the disk fails. Our folder then has all of the data or none.
 pub fn install(
     disk: &mut dyn Disk,
     import: Import,
-    tail: &LogTail,
+    log: &UnrepairedLog,
     options: Options,
     log_ids: [u64; 2],
     progress: &mut dyn FnMut(),
@@ -52,7 +52,7 @@ pub fn install(
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();
-    let mut core = LogCore::open(disk, options, tail, log_ids[0])?;
+    let mut core = LogCore::open(disk, options, log, log_ids[0])?;
     let source = Box::new(ImageSource::new(tree.cut(), sessions.into_iter().collect()));
     drop(tree);
     core.handle(Command::Install { source, log_id: log_ids[1] });

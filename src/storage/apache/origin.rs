@@ -22,11 +22,11 @@
 
 use super::folder::{self, LogEnd};
 use crate::ids::{Epoch, Zxid};
+use crate::storage::blocking::read_range;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk};
 use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
-use crate::storage::log::read::read_range;
 
 /// The file's name.
 pub const NAME: &str = "origin";

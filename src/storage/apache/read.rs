@@ -98,7 +98,7 @@ pub struct SnapReader {
     closed_list: Option<AclId>,
     /// Paths left out.
     left_out: BTreeSet<Box<str>>,
-    stage: Stage,
+    section: ReadSection,
     /// For a partly received ACL: the bytes scanned and the number of entries left.
     scan: Option<(usize, u32)>,
     /// The start of an incomplete record.
@@ -110,7 +110,7 @@ pub struct SnapReader {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+enum ReadSection {
     SessionCount,
     Sessions(u32),
     ListCount,
@@ -145,7 +145,7 @@ impl SnapReader {
             lists: BTreeMap::new(),
             closed_list: None,
             left_out: BTreeSet::new(),
-            stage: Stage::SessionCount,
+            section: ReadSection::SessionCount,
             scan: None,
             kept: Vec::new(),
             wanted: 4,
@@ -170,7 +170,7 @@ impl SnapReader {
 
     /// Whether the whole body was read.
     pub fn is_complete(&self) -> bool {
-        self.stage == Stage::Complete
+        self.section == ReadSection::Complete
     }
 
     /// Consumes the next bytes. The input may be split anywhere.
@@ -242,24 +242,24 @@ impl SnapReader {
 
     fn step(&mut self, bytes: &[u8]) -> Result<Step, SnapError> {
         let mut reader = Reader::new(bytes);
-        match self.stage {
-            Stage::SessionCount => {
+        match self.section {
+            ReadSection::SessionCount => {
                 let count = self.count(&mut reader, "the sessions")?;
-                self.stage = if count > 0 { Stage::Sessions(count) } else { Stage::ListCount };
+                self.section = if count > 0 { ReadSection::Sessions(count) } else { ReadSection::ListCount };
                 Ok(Step::Taken(4))
             }
-            Stage::Sessions(left) => {
+            ReadSection::Sessions(left) => {
                 let (Ok(session), Ok(timeout_ms)) = (reader.i64(), reader.i32()) else { return Ok(Step::Wants(12)) };
                 self.sessions.insert(SessionId(session), timeout_ms);
-                self.stage = if left > 1 { Stage::Sessions(left - 1) } else { Stage::ListCount };
+                self.section = if left > 1 { ReadSection::Sessions(left - 1) } else { ReadSection::ListCount };
                 Ok(Step::Taken(12))
             }
-            Stage::ListCount => {
+            ReadSection::ListCount => {
                 let count = self.count(&mut reader, "the lists")?;
-                self.stage = if count > 0 { Stage::Lists(count) } else { Stage::Znodes };
+                self.section = if count > 0 { ReadSection::Lists(count) } else { ReadSection::Znodes };
                 Ok(Step::Taken(4))
             }
-            Stage::Lists(left) => {
+            ReadSection::Lists(left) => {
                 let end = match self.list_end(bytes)? {
                     Ok(end) => end,
                     Err(wanted) => return Ok(Step::Wants(wanted)),
@@ -270,24 +270,24 @@ impl SnapReader {
                 let id = self.loader.insert_acl(&list);
                 self.lists.insert(number, id);
                 self.scan = None;
-                self.stage = if left > 1 { Stage::Lists(left - 1) } else { Stage::Znodes };
+                self.section = if left > 1 { ReadSection::Lists(left - 1) } else { ReadSection::Znodes };
                 Ok(Step::Taken(end))
             }
-            Stage::Znodes => self.znode(bytes),
-            Stage::Signature => {
+            ReadSection::Znodes => self.znode(bytes),
+            ReadSection::Signature => {
                 let path_len = 4 + SIGNATURE.len();
                 if bytes.len() < path_len {
                     return Ok(Step::Wants(path_len));
                 }
                 match reader.buffer() {
                     Ok(Some(word)) if word == SIGNATURE.as_bytes() => {
-                        self.stage = Stage::Complete;
+                        self.section = ReadSection::Complete;
                         Ok(Step::Taken(path_len))
                     }
                     _ => Err(self.malformed(format!("no {SIGNATURE:?} after the znodes"))),
                 }
             }
-            Stage::Complete => Ok(Step::Taken(0)),
+            ReadSection::Complete => Ok(Step::Taken(0)),
         }
     }
 
@@ -343,7 +343,7 @@ impl SnapReader {
         let path_end = 4 + path_len.max(0) as usize;
         let Some(path) = bytes.get(4..path_end) else { return Ok(Step::Wants(path_end)) };
         if path == END_OF_ZNODES.as_bytes() {
-            self.stage = if self.is_signed { Stage::Signature } else { Stage::Complete };
+            self.section = if self.is_signed { ReadSection::Signature } else { ReadSection::Complete };
             return Ok(Step::Taken(path_end));
         }
         let Some(data_len) = self.len_at(bytes, path_end, "data")? else { return Ok(Step::Wants(path_end + 4)) };

@@ -12,7 +12,7 @@ pub struct SnapWriter {
     sessions: std::vec::IntoIter<(SessionId, i32)>,
     lists: std::vec::IntoIter<(AclId, Arc<AclEntry>)>,
     znodes: Descent,
-    stage: Stage,
+    section: WriteSection,
     /// Whether "BenWasHere" ends it.
     is_signed: bool,
     /// A path, and the data to write instead of that znode's data.
@@ -20,7 +20,7 @@ pub struct SnapWriter {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+enum WriteSection {
     SessionCount,
     Sessions,
     ListCount,
@@ -43,7 +43,7 @@ impl SnapWriter {
             sessions: sessions.into_iter(),
             lists: lists.into_iter(),
             znodes: Descent::new(version),
-            stage: Stage::SessionCount,
+            section: WriteSection::SessionCount,
             is_signed: false,
             replaced: None,
         }
@@ -57,52 +57,52 @@ impl SnapWriter {
     /// Appends to `out` until it holds `budget` bytes, and returns whether more remains. Records are not split, so the
     /// last one may exceed the budget.
     pub fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> bool {
-        while self.stage != Stage::Done && out.len() < budget {
-            self.stage = match self.stage {
-                Stage::SessionCount => {
+        while self.section != WriteSection::Done && out.len() < budget {
+            self.section = match self.section {
+                WriteSection::SessionCount => {
                     out.put_len(self.sessions.len());
-                    Stage::Sessions
+                    WriteSection::Sessions
                 }
-                Stage::Sessions => match self.sessions.next() {
+                WriteSection::Sessions => match self.sessions.next() {
                     Some((session, timeout_ms)) => {
                         out.put_i64(session.0);
                         out.put_i32(timeout_ms);
-                        Stage::Sessions
+                        WriteSection::Sessions
                     }
-                    None => Stage::ListCount,
+                    None => WriteSection::ListCount,
                 },
-                Stage::ListCount => {
+                WriteSection::ListCount => {
                     out.put_len(self.lists.len());
-                    Stage::Lists
+                    WriteSection::Lists
                 }
-                Stage::Lists => match self.lists.next() {
+                WriteSection::Lists => match self.lists.next() {
                     Some((id, entry)) => {
                         out.put_i64(number_of(id));
                         entry.list.encode(out);
-                        Stage::Lists
+                        WriteSection::Lists
                     }
-                    None => Stage::Znodes,
+                    None => WriteSection::Znodes,
                 },
-                Stage::Znodes => {
+                WriteSection::Znodes => {
                     let replaced = self.replaced.as_ref();
                     let is_all = self.znodes.visit(|znode| {
                         let own = replaced.filter(|(path, _)| *path == &**znode.path());
                         put_znode(out, znode, own.map_or_else(|| znode.data(), |(_, data)| Some(data)));
                         out.len() < budget
                     });
-                    if is_all { Stage::End } else { Stage::Znodes }
+                    if is_all { WriteSection::End } else { WriteSection::Znodes }
                 }
-                Stage::End => {
+                WriteSection::End => {
                     out.put_ustring(END_OF_ZNODES);
                     if self.is_signed {
                         out.put_ustring(SIGNATURE);
                     }
-                    Stage::Done
+                    WriteSection::Done
                 }
-                Stage::Done => Stage::Done,
+                WriteSection::Done => WriteSection::Done,
             };
         }
-        self.stage != Stage::Done
+        self.section != WriteSection::Done
     }
 }
 

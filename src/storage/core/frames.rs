@@ -1,55 +1,160 @@
 //! Turns batches into frames: merges them, chains their CRCs and submits one frame at a time.
 
-use super::segments::ZEROS_PAY_BELOW;
-use super::{Append, LogCore, MERGE_LEN_MAX, Report, TOKEN_APPEND};
+use std::collections::VecDeque;
+use std::mem;
+
+use super::background::Background;
+use super::buffers::SpareBuffers;
+use super::interface::Report;
+use super::new_segment::with_header;
+use super::{LogCore, MERGE_LEN_MAX, TOKEN_APPEND};
+use crate::ids::Zxid;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation, Took};
-use crate::storage::log::Batch;
-use crate::storage::log::format::{FrameLayout, SEGMENT_HEADER_LEN, SegmentHeader};
+use crate::storage::log::format::{FrameLayout, SegmentHeader};
+use crate::storage::log::{Batch, Position};
+
+/// The batches on their way to the disk, and how far the log has come.
+pub(super) struct Frames {
+    pub(super) queue: VecDeque<Batch>,
+    pub(super) write: FrameWrite,
+    /// The end of the submitted frames.
+    pub(super) end: Position,
+    /// The end of the frames reported as durable.
+    pub(super) durable: Position,
+    /// The end of the frames that survive a power failure. Equals `durable` if `force_sync` is on.
+    pub(super) synced: Position,
+    /// Total number of records submitted.
+    pub(super) records: u64,
+}
+
+/// The state of the one frame that is written at a time.
+#[derive(Default)]
+pub(super) enum FrameWrite {
+    #[default]
+    Idle,
+    InFlight(Append),
+    /// The write ran out of space and waits for a retry (see [`super::refused`]).
+    Refused(Append, BlockBuf),
+}
+
+/// A submitted frame.
+pub(super) struct Append {
+    /// Byte offset in the segment.
+    pub(super) offset: u64,
+    after: Position,
+    /// This is the first frame of its segment, so the write includes the header block.
+    opening: bool,
+}
+
+impl Frames {
+    /// Continues a log that is durable through `end`.
+    pub(super) fn after(end: Position) -> Self {
+        Self { queue: VecDeque::new(), write: FrameWrite::Idle, end, durable: end, synced: end, records: 0 }
+    }
+
+    /// The zxid of the last record that is queued or submitted.
+    pub(super) fn last_accepted(&self) -> Zxid {
+        self.queue.back().map_or(self.end.zxid, Batch::last)
+    }
+
+    pub(super) const fn is_in_flight(&self) -> bool {
+        matches!(self.write, FrameWrite::InFlight(_))
+    }
+
+    pub(super) const fn is_refused(&self) -> bool {
+        matches!(self.write, FrameWrite::Refused(..))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        matches!(self.write, FrameWrite::Idle) && self.queue.is_empty()
+    }
+
+    /// Takes the records of the next frame: as many batches as fit into `room`, or the part of the first batch that
+    /// fits. Returns `None` if not even one record fits.
+    fn take_frame(&mut self, room: u64, buffers: &mut SpareBuffers) -> Option<Batch> {
+        let front = self.queue.front_mut()?;
+        if front.frame_len() > room as usize {
+            return front.split_front(room as usize);
+        }
+        self.merge_into_front(room, buffers);
+        self.queue.pop_front()
+    }
+
+    /// Merges and checksums the next frame in advance, if it fits into the current segment.
+    fn prepare_frame(&mut self, room: u64, buffers: &mut SpareBuffers) {
+        if self.queue.front().is_some_and(|front| front.frame_len() <= room as usize) {
+            self.merge_into_front(room, buffers);
+            self.queue[0].prepare(self.end.chain);
+        }
+    }
+
+    /// Merges as many following batches as fit into the first one, which must itself fit into `room`.
+    fn merge_into_front(&mut self, room: u64, buffers: &mut SpareBuffers) {
+        while let (Some(front), Some(next)) = (self.queue.front(), self.queue.get(1)) {
+            let merged = front.records_len() + next.records_len();
+            if merged > MERGE_LEN_MAX || FrameLayout::of(merged).len > room as usize {
+                break;
+            }
+            let Some(next) = self.queue.remove(1) else { break };
+            self.queue[0].merge(&next);
+            buffers.keep(Some(next.into_buffer()));
+        }
+    }
+}
 
 impl LogCore {
-    /// Returns whether a new frame was submitted.
+    /// Submits the next frame if nothing holds it up. Returns whether it did.
     pub(super) fn submit_append(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
-        if self.refused.is_some() {
+        if self.frames.is_refused() {
             return self.append_again(disk);
         }
         if self.waits_for_snapshot() {
             return Ok(false);
         }
-        let Some(front) = self.queue.front() else { return Ok(false) };
+        let Some(front) = self.frames.queue.front() else { return Ok(false) };
         let frame_len = front.frame_len().max(FrameLayout::of(MERGE_LEN_MAX).len);
         // A control command runs after the records queued before it, and before those queued after it.
-        let held = self.controls.front().is_some_and(|&(after, _)| self.end.zxid >= after);
-        let rest = self.current.as_ref().map_or(0, |segment| segment.len - self.end.offset);
-        if held || self.append.is_some() || self.zeros_in_the_way(frame_len) {
-            self.prepare_frame(rest);
+        let held = self.controls.barrier().is_some_and(|after| self.frames.end.zxid >= after);
+        let rest = self.rest_of_segment();
+        if held || self.is_appending() || self.zeros_in_the_way(frame_len) {
+            self.frames.prepare_frame(rest, &mut self.buffers);
             return Ok(false);
         }
-        let (batch, opening) = match self.take_frame(rest) {
+        let (batch, opening) = match self.frames.take_frame(rest, &mut self.buffers) {
             Some(batch) => (batch, false),
             None if self.is_next_too_short() => {
-                self.retry_full |= self.give_back_next(disk)?;
+                if self.give_back_next(disk)? {
+                    self.room.allow_retry();
+                }
                 return Ok(false);
             }
             None => {
                 if !self.roll() {
                     return Ok(false);
                 }
-                let room = self.current.as_ref().map_or(0, |segment| segment.len - self.end.offset);
-                let batch = self.take_frame(room).expect("an empty segment has room for any frame");
+                let room = self.rest_of_segment();
+                let batch =
+                    self.frames.take_frame(room, &mut self.buffers).expect("an empty segment has room for any frame");
                 (batch, true)
             }
         };
-        self.consumed += batch.cost();
-        self.records += u64::from(batch.records());
-        let segment = self.current.as_ref().expect("a frame was taken for a segment");
+        self.write_frame(disk, batch, opening)?;
+        Ok(true)
+    }
+
+    /// Seals a batch and submits it to the current segment. `opening` says that it is the segment's first frame.
+    fn write_frame(&mut self, disk: &mut dyn Disk, batch: Batch, opening: bool) -> Result<(), DiskError> {
+        self.room.consume(batch.cost());
+        self.frames.records += u64::from(batch.records());
+        let segment = self.segments.current.as_ref().expect("a frame was taken for a segment");
         let (file, segment_len) = (segment.file, segment.len);
-        let before = self.end;
+        let before = self.frames.end;
         let first = batch.first();
         let (mut block, after) = batch.seal(self.log_id, before, !self.options.force_sync);
-        self.zeros_pay = block.len() < ZEROS_PAY_BELOW;
+        self.zeroing.record_frame(block.len());
         let mut offset = before.offset;
         if opening {
-            let previous = self.durable;
+            let previous = self.frames.durable;
             let header = SegmentHeader {
                 log_id: self.log_id,
                 sequence: before.sequence,
@@ -59,79 +164,65 @@ impl LogCore {
             };
             block = with_header(&header, &block);
             offset = 0;
-            self.segments.push((before.sequence, previous.zxid));
+            self.segments.in_use.push((before.sequence, previous.zxid));
         }
         assert!(after.offset <= segment_len, "a frame ends at {} of {segment_len}", after.offset);
         self.purge.count_written(block.len());
         self.lead_snapshot(block.len());
         let operation = Operation::Write { offset, block, durable: self.options.force_sync };
         disk.submit(file, operation, TOKEN_APPEND)?;
-        self.append = Some(Append { offset, after, opening });
-        self.end = after;
-        self.slices = 1;
-        self.is_turn_due = true;
-        self.appended_at = self.now;
-        self.appended_since_tick = true;
-        Ok(true)
-    }
-
-    /// Takes the records of the next frame: as many batches as fit into `room`, or the part of the first batch that
-    /// fits. Returns `None` if not even one record fits.
-    fn take_frame(&mut self, room: u64) -> Option<Batch> {
-        let front = self.queue.front_mut()?;
-        if front.frame_len() > room as usize {
-            return front.split_front(room as usize);
-        }
-        self.merge_into_front(room);
-        self.queue.pop_front()
-    }
-
-    /// Merges and checksums the next frame in advance, if it fits into the current segment.
-    fn prepare_frame(&mut self, room: u64) {
-        if self.queue.front().is_some_and(|front| front.frame_len() <= room as usize) {
-            self.merge_into_front(room);
-            self.queue[0].prepare(self.end.chain);
-        }
-    }
-
-    /// Merges as many following batches as fit into the first one, which must itself fit into `room`.
-    fn merge_into_front(&mut self, room: u64) {
-        while let (Some(front), Some(next)) = (self.queue.front(), self.queue.get(1)) {
-            let merged = front.records_len() + next.records_len();
-            if merged > MERGE_LEN_MAX || FrameLayout::of(merged).len > room as usize {
-                break;
-            }
-            let Some(next) = self.queue.remove(1) else { break };
-            self.queue[0].merge(&next);
-            self.keep_buffer(Some(next.into_buffer()));
-        }
+        self.frames.write = FrameWrite::InFlight(Append { offset, after, opening });
+        self.frames.end = after;
+        self.background.grant_turn();
+        self.activity.record_frame();
+        Ok(())
     }
 
     pub(super) fn complete_append(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>, took: Took) {
-        let append = self.append.take().expect("a frame completed that was not under way");
+        let FrameWrite::InFlight(append) = mem::take(&mut self.frames.write) else {
+            panic!("a frame completed that was not under way")
+        };
         match (result, block) {
-            (Ok(()), block) => self.keep_buffer(block),
+            (Ok(()), block) => self.buffers.keep(block),
             (Err(DiskError::Full { .. }), Some(block)) => return self.refuse_append(append, block),
             (Err(error), _) => return self.fail(error),
         }
         if append.opening
-            && let Some(segment) = &mut self.current
+            && let Some(segment) = &mut self.segments.current
         {
             // Without `force_sync` the segment header is not durable yet.
             segment.opened = self.options.force_sync;
         }
-        self.durable = append.after;
+        self.frames.durable = append.after;
         if self.options.force_sync {
-            self.synced = self.durable;
+            self.frames.synced = self.frames.durable;
         }
-        self.reports.push_back(Report::Durable { through: self.durable.zxid, took });
+        self.reports.push_back(Report::Durable { through: self.frames.durable.zxid, took });
     }
-}
 
-/// The segment's header block and its first frame as one buffer.
-pub(super) fn with_header(header: &SegmentHeader, frame: &BlockBuf) -> BlockBuf {
-    let mut block = BlockBuf::zeroed(SEGMENT_HEADER_LEN + frame.len());
-    header.encode(&mut block.bytes_mut()[..SEGMENT_HEADER_LEN]);
-    block.bytes_mut()[SEGMENT_HEADER_LEN..].copy_from_slice(frame.bytes());
-    block
+    /// Syncs the log unless it is already synced through this zxid. Returns whether an operation was started.
+    ///
+    /// The target is a fixed zxid, because under sustained load the sync would never catch up with the end of the log.
+    pub(super) fn sync_log(&mut self, disk: &mut dyn Disk, through: Zxid) -> Result<bool, DiskError> {
+        if self.frames.synced == self.frames.durable || self.frames.synced.zxid >= through {
+            return Ok(false);
+        }
+        if self.do_retired(disk)? {
+            return Ok(true);
+        }
+        let Some(segment) = &self.segments.current else {
+            self.frames.synced = self.frames.durable;
+            return Ok(false);
+        };
+        let file = segment.file;
+        self.submit_background(disk, file, Operation::Sync, Background::LogSync(self.frames.durable))?;
+        Ok(true)
+    }
+
+    pub(super) fn complete_log_sync(&mut self, through: Position) {
+        self.frames.synced = through;
+        if let Some(segment) = self.segments.current.as_mut().filter(|segment| segment.sequence == through.sequence) {
+            segment.opened = true;
+        }
+    }
 }

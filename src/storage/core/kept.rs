@@ -8,10 +8,10 @@
 
 use super::LogCore;
 use crate::ids::Zxid;
+use crate::storage::blocking::read_range;
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileEntry};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{SegmentHeader, segment_sequence};
-use crate::storage::log::read::read_range;
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::snapshot::format::snapshot_zxid;
 

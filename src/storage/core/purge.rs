@@ -15,8 +15,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::LogCore;
+use super::background::Background;
+use super::interface::{KEPT_BYTES_MAX, Report};
 use super::kept::is_kept;
-use super::{Background, KEPT_BYTES_MAX, LogCore, Report};
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::log::format::{segment_name, segment_sequence};
@@ -24,9 +26,9 @@ use crate::storage::snapshot::format::{is_damaged, snapshot_name, snapshot_zxid}
 use crate::time::Instant;
 
 /// Bytes freed per step. If more was written meanwhile, that amount is freed, so that disk usage stays bounded.
-const CUT_LEN: u64 = 1 << 20;
+const PIECE_LEN: u64 = 1 << 20;
 /// Maximum bytes freed per step.
-const CUT_LEN_MAX: u64 = 8 << 20;
+const PIECE_LEN_MAX: u64 = 8 << 20;
 /// The pause between two steps. Each step costs the device about six operations.
 const REST: Duration = Duration::from_millis(40);
 /// The shorter pause if more than one piece was written meanwhile.
@@ -56,9 +58,9 @@ pub(super) struct Purge {
     /// Durably renamed; their blocks are freed next.
     dying: VecDeque<String>,
     /// The first file of `dying` and its remaining length.
-    cutting: Option<(FileId, u64)>,
+    freeing: Option<(FileId, u64)>,
     /// A piece was freed and needs a sync.
-    is_cut: bool,
+    needs_sync: bool,
     /// When the current pause started.
     rests_since: Option<Instant>,
     /// Bytes written during the purge, minus bytes freed.
@@ -67,7 +69,7 @@ pub(super) struct Purge {
 
 impl Purge {
     /// The initial state, with the leftovers found at startup.
-    pub(super) fn behind(leftovers: Vec<String>) -> Self {
+    pub(super) fn with_leftovers(leftovers: Vec<String>) -> Self {
         Self { leftovers, ..Self::default() }
     }
 
@@ -87,7 +89,7 @@ impl Purge {
 
     /// The remaining pause.
     pub(super) fn rest(&self, now: Instant) -> Duration {
-        let rest = if self.written > CUT_LEN { REST_BEHIND } else { REST };
+        let rest = if self.written > PIECE_LEN { REST_BEHIND } else { REST };
         self.rests_since.map_or(rest, |since| rest.saturating_sub(now.since(since)))
     }
 }
@@ -99,12 +101,12 @@ impl LogCore {
     /// fallback.
     pub(super) fn choose_purge(&mut self) {
         let retained = self.options.snapshots_retained;
-        if retained == 0 || self.snapshots.len() < retained {
+        if retained == 0 || self.snapshots.on_disk.len() < retained {
             return;
         }
-        let surplus = self.snapshots.len() - retained;
+        let surplus = self.snapshots.on_disk.len() - retained;
         let chosen = &mut self.purge.chosen;
-        chosen.extend(self.snapshots.drain(..surplus).map(snapshot_name));
+        chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
         chosen.append(&mut self.purge.leftovers);
         self.choose_segments();
     }
@@ -112,25 +114,25 @@ impl LogCore {
     /// Purges the segments kept only for other servers. Called when the disk is full.
     pub(super) fn purge_kept(&mut self) {
         let retained = self.options.snapshots_retained;
-        if self.purge.kept_after.take().is_some() && retained > 0 && self.snapshots.len() >= retained {
+        if self.purge.kept_after.take().is_some() && retained > 0 && self.snapshots.on_disk.len() >= retained {
             self.choose_segments();
         }
     }
 
     /// Selects the segments that neither the oldest snapshot nor, up to a size limit, another server needs.
     fn choose_segments(&mut self) {
-        let oldest = self.snapshots[0];
+        let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
         let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
         // A segment is needed unless the next one starts at or before the oldest snapshot.
-        let unneeded = self.segments.iter().skip(1).take_while(|(_, base)| *base <= oldest).count();
+        let unneeded = self.segments.in_use.iter().skip(1).take_while(|(_, base)| *base <= oldest).count();
         for left in (0..unneeded).rev() {
-            let [(sequence, _), (_, base), ..] = self.segments[..] else { break };
+            let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };
             if base > kept_after && left < kept_max {
                 break;
             }
             self.purge.chosen.push(segment_name(sequence));
-            self.segments.remove(0);
+            self.segments.in_use.remove(0);
         }
     }
 
@@ -158,19 +160,19 @@ impl LogCore {
             return Ok(true);
         }
         let Some(name) = self.purge.dying.front().cloned() else { return Ok(false) };
-        if let (Some((file, _)), true) = (self.purge.cutting, self.purge.is_cut) {
+        if let (Some((file, _)), true) = (self.purge.freeing, self.purge.needs_sync) {
             self.submit_background(disk, file, Operation::Sync, Background::PurgeSync)?;
             return Ok(true);
         }
-        if let Some(now) = self.now {
+        if let Some(now) = self.activity.now() {
             self.purge.rests_since.get_or_insert(now);
             // On a full disk, writes wait for the purge, so it does not pause.
-            if !self.purge.rest(now).is_zero() && !self.full {
+            if !self.purge.rest(now).is_zero() && !self.room.is_full() {
                 return Ok(false);
             }
         }
-        let (file, len) = match self.purge.cutting {
-            Some(cutting) => cutting,
+        let (file, len) = match self.purge.freeing {
+            Some(freeing) => freeing,
             None => match disk.open(&name) {
                 Ok(file) => (file, disk.len(file)?),
                 Err(DiskError::NotFound { .. }) => {
@@ -180,18 +182,18 @@ impl LogCore {
                 Err(error) => return Err(error),
             },
         };
-        let piece = self.purge.written.next_multiple_of(CUT_LEN).clamp(CUT_LEN, CUT_LEN_MAX);
+        let piece = self.purge.written.next_multiple_of(PIECE_LEN).clamp(PIECE_LEN, PIECE_LEN_MAX);
         self.purge.written = self.purge.written.saturating_sub(piece.min(len));
         if len <= piece {
             disk.close(file);
-            self.purge.cutting = None;
+            self.purge.freeing = None;
             self.submit_names(disk, NameOperation::Remove(name), Background::PurgeRemove)?;
             return Ok(true);
         }
-        self.purge.cutting = Some((file, len));
-        let offset = (len - piece).next_multiple_of(CUT_LEN);
+        self.purge.freeing = Some((file, len));
+        let offset = (len - piece).next_multiple_of(PIECE_LEN);
         let operation = Operation::Free { offset, len: len - offset };
-        self.submit_background(disk, file, operation, Background::PurgeCut { left: offset })?;
+        self.submit_background(disk, file, operation, Background::PurgeFree { left: offset })?;
         Ok(true)
     }
 
@@ -203,16 +205,16 @@ impl LogCore {
     }
 
     /// Records the remaining length. If the file system cannot free part of a file, the final removal frees all of it.
-    pub(super) fn complete_purge_cut(&mut self, left: u64) {
-        if let Some((_, len)) = &mut self.purge.cutting {
-            (*len, self.purge.is_cut) = (left, true);
+    pub(super) fn complete_purge_free(&mut self, left: u64) {
+        if let Some((_, len)) = &mut self.purge.freeing {
+            (*len, self.purge.needs_sync) = (left, true);
         }
     }
 
     pub(super) fn complete_purge_sync(&mut self) {
-        self.purge.is_cut = false;
+        self.purge.needs_sync = false;
         self.purge.rests_since = None;
-        self.retry_full = true;
+        self.room.allow_retry();
     }
 
     pub(super) fn complete_purge_remove(&mut self, result: Result<(), DiskError>) {
@@ -220,7 +222,7 @@ impl LogCore {
             Ok(()) | Err(DiskError::NotFound { .. }) => {
                 self.purge.dying.pop_front();
                 self.purge.rests_since = None;
-                self.retry_full = true;
+                self.room.allow_retry();
             }
             Err(error) => self.fail(error),
         }
@@ -228,7 +230,7 @@ impl LogCore {
 
     /// The next open of the directory removes the remaining files.
     pub(super) fn stop_purging(&mut self, disk: &mut dyn Disk) {
-        if let Some((file, _)) = self.purge.cutting.take() {
+        if let Some((file, _)) = self.purge.freeing.take() {
             disk.close(file);
         }
     }

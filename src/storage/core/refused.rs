@@ -10,25 +10,18 @@
 
 use std::mem;
 
+use super::background::Background;
+use super::frames::{Append, FrameWrite};
 use super::segments::Next;
-use super::{Append, Background, LogCore, TOKEN_APPEND};
+use super::{LogCore, TOKEN_APPEND};
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::log::format::segment_name;
-
-/// A frame that waits for a retry.
-pub(super) struct Refused {
-    append: Append,
-    block: BlockBuf,
-}
 
 impl LogCore {
     /// Handles an out-of-space error for the frame in flight.
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
-        self.refused = Some(Refused { append, block });
-        self.copies_on_write = true;
-        self.full = true;
-        self.retry_full = false;
-        self.tell_room = true;
+        self.frames.write = FrameWrite::Refused(append, block);
+        self.room.record_refused_write();
         // A failed preallocation normally frees these files, but no segment is preallocated while the frame waits.
         self.give_up_kept();
         self.purge_kept();
@@ -36,35 +29,37 @@ impl LogCore {
 
     /// Whether a frame waits for space, so that [`super::Command::Tick`] has to retry it.
     pub const fn waits_for_room(&self) -> bool {
-        self.refused.is_some() && self.background.is_none()
+        self.frames.is_refused() && self.background.is_free()
     }
 
     /// Retries the refused frame if space may be available. Returns whether it was submitted.
     pub(super) fn append_again(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
-        if !self.give_back_next(disk)? && !mem::take(&mut self.retry_full) {
+        if !self.give_back_next(disk)? && !self.room.take_retry() {
             return Ok(false);
         }
-        let Some(Refused { append, block }) = self.refused.take() else { return Ok(false) };
-        let file = self.current.as_ref().expect("a frame was taken for a segment").file;
+        let FrameWrite::Refused(append, block) = mem::take(&mut self.frames.write) else {
+            unreachable!("only a refused frame is retried")
+        };
+        let file = self.segments.current.as_ref().expect("a frame was taken for a segment").file;
         let operation = Operation::Write { offset: append.offset, block, durable: self.options.force_sync };
         disk.submit(file, operation, TOKEN_APPEND)?;
-        self.append = Some(append);
-        self.appended_at = self.now;
+        self.frames.write = FrameWrite::InFlight(append);
+        self.activity.record_retry();
         // Allow one purge step, which may free space.
-        self.slices = 1;
+        self.background.grant_slice();
         Ok(true)
     }
 
     /// Removes the preallocated next segment. Returns whether one was removed.
     pub(super) fn give_back_next(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         let is_in_use = matches!(
-            self.background,
+            self.background.in_flight(),
             Some(Background::Zero { .. } | Background::ZeroSync { .. } | Background::Reserve)
         );
-        let segment = match mem::replace(&mut self.next, Next::Absent) {
+        let segment = match mem::replace(&mut self.segments.next, Next::Absent) {
             Next::Synced(segment) | Next::Ready(segment) if !is_in_use => segment,
             other => {
-                self.next = other;
+                self.segments.next = other;
                 return Ok(false);
             }
         };
@@ -76,12 +71,12 @@ impl LogCore {
 
     /// When closing, drops a frame or batch that waits for space, because neither was acknowledged. Returns whether it
     /// did.
-    pub(super) fn may_close_refused(&mut self) -> bool {
-        let waits = self.refused.is_some() || self.waits_for_segment();
-        let ends = self.closing && !self.retry_full && self.background.is_none() && waits;
+    pub(super) fn drop_blocked_writes(&mut self) -> bool {
+        let waits = self.frames.is_refused() || self.waits_for_segment();
+        let ends = self.is_closing() && !self.room.may_retry() && self.background.is_free() && waits;
         if ends {
-            self.refused = None;
-            self.queue.clear();
+            self.frames.write = FrameWrite::Idle;
+            self.frames.queue.clear();
         }
         ends
     }

@@ -7,12 +7,14 @@
 //! Only a verified snapshot triggers the removal of old files ([`super::purge`]). In ZOOKEEPER-3231, Apache counted
 //! corrupted snapshots and removed the only valid one.
 //!
-//! A snapshot from the leader is written in the same way. After verification, [`super::cut`] replaces the whole state
+//! A snapshot from the leader is written in the same way. After verification, [`super::install`] replaces the whole state
 //! with it.
 
 use std::time::Duration;
 
-use super::{Background, LogCore, Report};
+use super::LogCore;
+use super::background::Background;
+use super::interface::Report;
 use crate::ids::Zxid;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::error::StorageError;
@@ -46,6 +48,47 @@ const SNAPSHOT_SHARE: u64 = 16;
 /// from its leader.
 const QUEUED_MAX: usize = 32 << 20;
 
+/// The snapshots in the directory, and the one that is being written.
+pub(super) struct Snapshots {
+    /// Zxids of the snapshots in the directory, ascending.
+    pub(super) on_disk: Vec<Zxid>,
+    /// A requested snapshot whose file is not created yet.
+    waiting: Option<Box<dyn SnapshotSource>>,
+    job: Option<SnapshotJob>,
+    /// Bytes of the snapshot that the next frame waits for.
+    owed: u64,
+}
+
+impl Snapshots {
+    pub(super) fn new(on_disk: Vec<Zxid>) -> Self {
+        Self { on_disk, waiting: None, job: None, owed: 0 }
+    }
+
+    pub(super) fn request(&mut self, source: Box<dyn SnapshotSource>) {
+        assert!(!self.is_busy(), "snapshot requested while another is in progress");
+        self.waiting = Some(source);
+    }
+
+    /// Whether a snapshot is in progress or queued.
+    pub(super) fn is_busy(&self) -> bool {
+        self.job.is_some() || self.waiting.is_some()
+    }
+
+    pub(super) fn job(&self) -> Option<&SnapshotJob> {
+        self.job.as_ref()
+    }
+
+    pub(super) fn is_installing(&self) -> bool {
+        self.job.as_ref().is_some_and(SnapshotJob::is_install)
+    }
+
+    /// Drops any snapshot that is in progress or queued, without using the disk.
+    pub(super) fn forget_work(&mut self) {
+        self.job = None;
+        self.waiting = None;
+    }
+}
+
 /// The snapshot in progress.
 pub(super) struct SnapshotJob {
     /// Dropped as soon as all records are written, because it keeps a version of the tree in memory.
@@ -58,7 +101,7 @@ pub(super) struct SnapshotJob {
     info: SnapshotInfo,
     file: FileId,
     writer: SnapshotWriter,
-    stage: Stage,
+    step: SnapshotStep,
     unsynced: u64,
     /// The records of the slice being put together.
     payload: Vec<u8>,
@@ -73,13 +116,13 @@ pub(super) struct SnapshotJob {
 }
 
 impl SnapshotJob {
-    pub(super) fn is_install(&self) -> bool {
+    fn is_install(&self) -> bool {
         self.install.is_some()
     }
 
     /// Whether the snapshot can make progress without waiting for the log.
     fn is_copying(&self) -> bool {
-        !matches!(self.stage, Stage::Publish)
+        !matches!(self.step, SnapshotStep::Publish)
     }
 
     fn failed(&self, error: StorageError) -> Report {
@@ -94,7 +137,7 @@ fn failed(zxid: Zxid, install: Option<u64>, error: StorageError) -> Report {
     }
 }
 
-enum Stage {
+enum SnapshotStep {
     /// Nothing is written yet.
     Header,
     /// Records are being written.
@@ -110,18 +153,18 @@ enum Stage {
 impl LogCore {
     /// Runs the next slice of snapshot work. Returns whether more work needs no completion.
     pub(super) fn do_snapshot(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        if let Some(source) = self.snapshot_waiting.take() {
+        if let Some(source) = self.snapshots.waiting.take() {
             self.begin_snapshot(disk, source, None)?;
         }
-        let Some(mut job) = self.snapshot.take() else { return Ok(false) };
-        if let Some(now) = self.now
+        let Some(mut job) = self.snapshots.job.take() else { return Ok(false) };
+        if let Some(now) = self.activity.now()
             && !self.rest_of_snapshot(&job, now).is_zero()
         {
-            self.snapshot = Some(job);
+            self.snapshots.job = Some(job);
             return Ok(false);
         }
         if let Some(error) = job.failure.take() {
-            self.snapshot = Some(job);
+            self.snapshots.job = Some(job);
             self.abandon_snapshot(disk, error.into())?;
             return Ok(true);
         }
@@ -139,14 +182,14 @@ impl LogCore {
             Ok(work) => {
                 let costs_device = matches!(work, Work::UnderWay);
                 if costs_device {
-                    job.slice_at = self.now;
+                    job.slice_at = self.activity.now();
                 }
-                self.snapshot = Some(job);
+                self.snapshots.job = Some(job);
                 Ok(!costs_device)
             }
             Err(StorageError::Disk(error)) if !matches!(error, DiskError::Full { .. }) => Err(error.into()),
             Err(error) => {
-                self.snapshot = Some(job);
+                self.snapshots.job = Some(job);
                 self.abandon_snapshot(disk, error)?;
                 Ok(true)
             }
@@ -159,31 +202,34 @@ impl LogCore {
     /// - if the log outgrows the snapshot, because pausing would lengthen the replay.
     pub(super) fn rest_of_snapshot(&self, job: &SnapshotJob, now: Instant) -> Duration {
         let growth_max = (LOG_GROWTH_MAX * job.writer.offset() + LEEWAY).min(LOG_GROWTH_BYTES_MAX);
-        let is_urgent = job.is_install() || self.full || self.owed > 0 || self.consumed - job.log_before > growth_max;
+        let is_urgent = job.is_install()
+            || self.room.is_full()
+            || self.snapshots.owed > 0
+            || self.room.consumed() - job.log_before > growth_max;
         match job.slice_at {
-            Some(at) if !self.is_idle(now) && !is_urgent => REST.saturating_sub(now.since(at)),
+            Some(at) if !self.activity.is_idle(now) && !is_urgent => REST.saturating_sub(now.since(at)),
             _ => Duration::ZERO,
         }
     }
 
     /// Accounts for a submitted frame. If the log grows too fast, the next frame waits for the snapshot.
     pub(super) fn lead_snapshot(&mut self, frame_len: usize) {
-        let is_far_ahead = self.snapshot.as_ref().is_some_and(|job| {
-            let (bytes, records) = (self.consumed - job.log_before, self.records - job.records_before);
+        let is_far_ahead = self.snapshots.job.as_ref().is_some_and(|job| {
+            let (bytes, records) = (self.room.consumed() - job.log_before, self.frames.records - job.records_before);
             !job.is_install() && (bytes > LOG_GROWTH_BYTES_MAX || records > LOG_GROWTH_RECORDS_MAX)
         });
         // A follower with such a backlog risks being dropped by its leader.
-        let has_to_hurry = || self.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() > QUEUED_MAX;
-        self.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
+        let has_to_hurry = || self.frames.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() > QUEUED_MAX;
+        self.snapshots.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
     }
 
     /// Whether the next frame must wait for snapshot progress. Never true while a command waits for the frames, such as
     /// saving a new leader's epochs.
     pub(super) fn waits_for_snapshot(&self) -> bool {
-        self.owed > 0
-            && !self.closing
+        self.snapshots.owed > 0
+            && !self.is_closing()
             && self.controls.is_empty()
-            && self.snapshot.as_ref().is_some_and(SnapshotJob::is_copying)
+            && self.snapshots.job.as_ref().is_some_and(SnapshotJob::is_copying)
     }
 
     pub(super) fn begin_snapshot(
@@ -203,7 +249,7 @@ impl LogCore {
             }
             Err(error) => return Err(error),
         };
-        self.snapshot = Some(SnapshotJob {
+        self.snapshots.job = Some(SnapshotJob {
             is_of_another_history: source.is_of_another_history(),
             source: Some(source),
             name,
@@ -211,14 +257,14 @@ impl LogCore {
             info,
             file,
             writer: SnapshotWriter::new(install.unwrap_or(self.log_id), info),
-            stage: Stage::Header,
+            step: SnapshotStep::Header,
             unsynced: 0,
             payload: Vec::with_capacity(SNAPSHOT_SLICE_LEN * 2),
             block: None,
             failure: None,
             slice_at: None,
-            log_before: self.consumed,
-            records_before: self.records,
+            log_before: self.room.consumed(),
+            records_before: self.frames.records,
         });
         Ok(())
     }
@@ -229,16 +275,16 @@ impl LogCore {
             self.submit_background(disk, job.file, Operation::Sync, Background::SnapshotSync)?;
             return Ok(Work::UnderWay);
         }
-        match &mut job.stage {
-            Stage::Header | Stage::Records => {
+        match &mut job.step {
+            SnapshotStep::Header | SnapshotStep::Records => {
                 let mut block = job.block.take().unwrap_or_else(|| BlockBuf::zeroed(0));
                 let offset = job.writer.offset();
-                if matches!(job.stage, Stage::Header) {
+                if matches!(job.step, SnapshotStep::Header) {
                     job.writer.header(&mut block);
-                    job.stage = Stage::Records;
+                    job.step = SnapshotStep::Records;
                 } else {
                     job.payload.clear();
-                    let is_awaited = job.is_install() || self.owed > 0;
+                    let is_awaited = job.is_install() || self.snapshots.owed > 0;
                     let len = if is_awaited { INSTALL_SLICE_LEN } else { SNAPSHOT_SLICE_LEN };
                     let source = job.source.as_mut().expect("the footer is not written");
                     let count = source.fill(&mut job.payload, len);
@@ -247,53 +293,53 @@ impl LogCore {
                     } else {
                         job.writer.footer(&mut block);
                         job.source = None;
-                        job.stage = Stage::Sync;
+                        job.step = SnapshotStep::Sync;
                     }
                 }
                 job.unsynced += block.len() as u64;
-                self.owed = self.owed.saturating_sub(block.len() as u64);
+                self.snapshots.owed = self.snapshots.owed.saturating_sub(block.len() as u64);
                 self.purge.count_written(block.len());
                 let operation = Operation::Write { offset, block, durable: false };
                 self.submit_background(disk, job.file, operation, Background::SnapshotWrite)?;
                 Ok(Work::UnderWay)
             }
-            Stage::Sync => {
+            SnapshotStep::Sync => {
                 let name = job.name.clone();
-                job.stage = Stage::Check(Box::new(SnapshotReader::of_file(name, job.file, job.info.zxid)));
+                job.step = SnapshotStep::Check(Box::new(SnapshotReader::of_file(name, job.file, job.info.zxid)));
                 self.submit_background(disk, job.file, Operation::Sync, Background::SnapshotSync)?;
                 Ok(Work::UnderWay)
             }
-            Stage::Check(reader) => {
+            SnapshotStep::Check(reader) => {
                 if let Some((offset, len)) = reader.wants(job.writer.offset())? {
                     let mut block = job.block.take().unwrap_or_else(|| BlockBuf::zeroed(0));
                     block.resize(len);
-                    self.owed = self.owed.saturating_sub(len as u64);
+                    self.snapshots.owed = self.snapshots.owed.saturating_sub(len as u64);
                     let operation = Operation::Read { offset, block };
                     self.submit_background(disk, job.file, operation, Background::SnapshotRead)?;
                     return Ok(Work::UnderWay);
                 }
-                self.slices = self.slices.saturating_sub(1);
+                self.background.use_slice();
                 reader.next_frame_or_header(disk)?;
                 if reader.is_complete() {
                     if reader.info() != job.info || reader.offset() != job.writer.offset() {
                         let what = "the data read back differs from the data written";
                         return Err(StorageError::damaged(reader.name(), 0, what));
                     }
-                    job.stage = Stage::Publish;
+                    job.step = SnapshotStep::Publish;
                 }
                 Ok(Work::Again)
             }
-            Stage::Publish if job.install.is_some() => Ok(Work::Done),
-            Stage::Publish if self.durable.zxid < job.info.zxid => Ok(Work::UnderWay),
-            Stage::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::UnderWay } else { Work::Done }),
+            SnapshotStep::Publish if job.install.is_some() => Ok(Work::Done),
+            SnapshotStep::Publish if self.frames.durable.zxid < job.info.zxid => Ok(Work::UnderWay),
+            SnapshotStep::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::UnderWay } else { Work::Done }),
         }
     }
 
     /// Passes the data that was read back to the verifier.
     pub(super) fn complete_snapshot_read(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
-        let (Some(job), Some(block)) = (&mut self.snapshot, block) else { return };
-        match (result, &mut job.stage) {
-            (Ok(()), Stage::Check(reader)) => reader.feed(block.bytes()),
+        let (Some(job), Some(block)) = (&mut self.snapshots.job, block) else { return };
+        match (result, &mut job.step) {
+            (Ok(()), SnapshotStep::Check(reader)) => reader.feed(block.bytes()),
             (Ok(()), _) => panic!("a snapshot was read before its check"),
             (Err(error), _) => return self.fail(error),
         }
@@ -301,7 +347,7 @@ impl LogCore {
     }
 
     pub(super) fn complete_snapshot(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
-        let Some(job) = &mut self.snapshot else { return };
+        let Some(job) = &mut self.snapshots.job else { return };
         job.block = block.or_else(|| job.block.take());
         match result {
             Ok(()) => {}
@@ -317,7 +363,7 @@ impl LogCore {
             Ok(()) => disk.close(job.file),
             // No space even for a rename.
             Err(error @ DiskError::Full { .. }) => {
-                self.snapshot = Some(job);
+                self.snapshots.job = Some(job);
                 self.abandon_snapshot(disk, error.into())?;
                 return Ok(true);
             }
@@ -330,9 +376,9 @@ impl LogCore {
 
     /// The snapshot's name is durable.
     pub(super) fn complete_publish(&mut self, done: SnapshotDone) {
-        if !self.snapshots.contains(&done.zxid) {
-            self.snapshots.push(done.zxid);
-            self.snapshots.sort_unstable();
+        if !self.snapshots.on_disk.contains(&done.zxid) {
+            self.snapshots.on_disk.push(done.zxid);
+            self.snapshots.on_disk.sort_unstable();
         }
         self.reports.push_back(Report::SnapshotDone(done));
         self.count_later_snapshot();
@@ -340,7 +386,7 @@ impl LogCore {
     }
 
     fn abandon_snapshot(&mut self, disk: &mut dyn Disk, error: StorageError) -> Result<(), DiskError> {
-        let Some(job) = self.snapshot.take() else { return Ok(()) };
+        let Some(job) = self.snapshots.job.take() else { return Ok(()) };
         disk.close(job.file);
         disk.remove(&job.name)?;
         self.give_up_kept();
@@ -350,8 +396,8 @@ impl LogCore {
 
     /// Cancels any snapshot without a report, because the core is closing or the copied state is being discarded.
     pub(super) fn give_up_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
-        self.snapshot_waiting = None;
-        if let Some(job) = self.snapshot.take() {
+        self.snapshots.waiting = None;
+        if let Some(job) = self.snapshots.job.take() {
             disk.close(job.file);
             disk.remove(&job.name)?;
         }
@@ -360,7 +406,7 @@ impl LogCore {
 
     /// Zxids of the existing snapshots, ascending.
     pub fn snapshots(&self) -> &[Zxid] {
-        &self.snapshots
+        &self.snapshots.on_disk
     }
 }
 

@@ -7,12 +7,14 @@ mod short;
 
 use super::*;
 use crate::ids::Epoch;
-use crate::storage::epochs::Epochs;
+use crate::storage::UnrepairedLog;
+use crate::storage::disk::BLOCK_LEN;
+use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::log::format::{NEW_NAME, SEGMENT_LEN_MAX, segment_name, segment_sequence};
 use crate::storage::log::{BatchBuilder, LogIndex, LogTail, Replay};
 use crate::storage::sim_disk::SimDisk;
 use crate::storage::snapshot::format::{installed_name, snapshot_name, snapshot_zxid};
-use crate::storage::snapshot::{SnapshotInfo, SnapshotReader};
+use crate::storage::snapshot::{SnapshotInfo, SnapshotReader, SnapshotSource};
 use crate::time::Instant;
 
 fn options() -> Options {
@@ -57,6 +59,10 @@ struct Rig {
 
 type Records = Vec<(Zxid, Vec<u8>)>;
 
+fn unrepaired(disk: &SimDisk, from: Zxid) -> UnrepairedLog {
+    UnrepairedLog::reread(&mut disk.clone(), from).expect("a sound log")
+}
+
 fn tail_of(disk: &SimDisk, from: Zxid) -> Result<(LogTail, Records), StorageError> {
     let mut disk = disk.clone();
     let index = LogIndex::read(&mut disk)?;
@@ -65,7 +71,7 @@ fn tail_of(disk: &SimDisk, from: Zxid) -> Result<(LogTail, Records), StorageErro
     while let Some(segment) = replay.next_segment(&mut disk)? {
         records.extend(segment.records().map(|record| (record.zxid, record.payload.to_vec())));
     }
-    Ok((replay.finish(&mut disk)?, records))
+    Ok((replay.finish(&mut disk)?.0, records))
 }
 
 fn payload(zxid: i64) -> Vec<u8> {
@@ -78,9 +84,9 @@ impl Rig {
     }
 
     fn over(disk: SimDisk, options: Options) -> Self {
-        let (tail, _) = tail_of(&disk, Zxid::ZERO).expect("a sound log");
-        let core = LogCore::open(&mut disk.clone(), options, &tail, 0xabcd).expect("no fault");
-        let next = tail.end.zxid.0 + 1;
+        let log = unrepaired(&disk, Zxid::ZERO);
+        let core = LogCore::open(&mut disk.clone(), options, &log, 0xabcd).expect("no fault");
+        let next = log.tail.end.zxid.0 + 1;
         Self { disk, core, reports: Vec::new(), next, cost: 0 }
     }
 
@@ -448,12 +454,12 @@ fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
             }
             failed += 1;
             // The process has ended, and the next one begins with what it sees; then the power goes.
-            let (mut tail, _) = tail_of(&rig.disk, installed).expect("a sound log");
+            let mut log = unrepaired(&rig.disk, installed);
             // As recovery says it.
-            let is_half_named = tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
-            tail.installed = is_half_named.then_some(installed);
+            let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
+            log.snapshots.installed = is_half_named.then_some(installed);
             rig.disk.cut_power_after(rig.disk.operations() + operations);
-            let _ = LogCore::open(&mut rig.disk.clone(), options(), &tail, 0xabcd);
+            let _ = LogCore::open(&mut rig.disk.clone(), options(), &log, 0xabcd);
             for seed in 0..30 {
                 let image = rig.disk.crash_image(seed);
                 let what = format!("sync {sync} failed, power cut after {operations} operations, image {seed}");

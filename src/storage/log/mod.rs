@@ -1,16 +1,24 @@
 //! The transaction log: a CRC chain of records in segment files. Each group commit is one aligned write that is never
 //! modified.
 //!
-//! [`mod@format`] defines the layout, [`batch`] fills buffers, [`scan`] validates bytes without I/O, and [`read`] reads
-//! a directory. Only [`super::core`] writes.
+//! [`mod@format`] defines the layout, [`batch`] fills buffers, and [`scan`] validates bytes without I/O. Only
+//! [`super::core`] writes.
+//!
+//! A directory is read in three steps: [`index`] lists the segments, [`replay`] reads their records, and [`tail`] checks
+//! the end. Reading never modifies files. So a tool can inspect the directory of a running server, and a failed start
+//! preserves the evidence.
 
 pub mod batch;
 pub mod format;
+pub mod index;
 pub mod marker;
-pub mod read;
+pub mod replay;
 pub mod scan;
+pub mod tail;
 
 pub use batch::{Batch, BatchBuilder};
 pub use format::{Position, segment_name, segment_sequence};
+pub use index::{LogIndex, SegmentInfo};
 pub use marker::Marker;
-pub use read::{LogIndex, LogTail, Replay, ReplaySegment, SegmentInfo, read_between};
+pub use replay::{Replay, ReplaySegment, read_between};
+pub use tail::{LogRepairs, LogTail, TornWrite};

@@ -3,9 +3,9 @@
 
 use super::format::{FrameKind, SnapshotInfo, SnapshotJudge, field, snapshot_name};
 use crate::ids::Zxid;
+use crate::storage::blocking::read_full;
 use crate::storage::disk::{BLOCK_LEN, Disk, FileId};
 use crate::storage::error::StorageError;
-use crate::storage::log::read::read_full;
 
 /// How much is read ahead at a time.
 const READ_LEN: usize = 256 << 10;

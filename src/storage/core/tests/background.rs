@@ -33,8 +33,8 @@ fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
     let mut files = rig.disk.files();
     files.insert(purged.clone(), vec![0; 4096]);
     let disk = SimDisk::with_files(files);
-    let (tail, _) = tail_of(&disk, last).expect("a sound log");
-    LogCore::open(&mut disk.clone(), options(), &tail, 1).expect("no fault");
+    let log = unrepaired(&disk, last);
+    LogCore::open(&mut disk.clone(), options(), &log, 1).expect("no fault");
     assert!(!disk.files().contains_key(&purged));
 }
 
@@ -259,7 +259,7 @@ fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_o
     }
     let history = rig.disk.history();
     let zeros = history.iter().filter(|line| line.starts_with(&format!("write {} ", segment_name(2)))).count();
-    let all = (8 << 20) / segments::ZERO_SLICE_LEN as usize;
+    let all = (8 << 20) / zeroing::ZERO_SLICE_LEN as usize;
     assert_eq!(zeros, all, "the next segment is there, and written with zeros: {history:?}");
     assert!(is_snapshot_done, "the snapshot never gets done: {history:?}");
     let frames: Vec<usize> = (0..history.len()).filter(|&at| history[at].starts_with("write-durable")).collect();
@@ -295,9 +295,9 @@ fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() 
     let (mut now, mut done) = (Instant(1), Vec::new());
     let zeros_in = |rig: &Rig, sequence| {
         let write = format!("write {} ", segment_name(sequence));
-        rig.disk.history().iter().filter(|line| line.starts_with(&write)).count() as u64 * segments::ZERO_SLICE_LEN
+        rig.disk.history().iter().filter(|line| line.starts_with(&write)).count() as u64 * zeroing::ZERO_SLICE_LEN
     };
-    while rig.core.end.sequence < 3 {
+    while rig.core.frames.end.sequence < 3 {
         now = now + Duration::from_micros(300);
         rig.append(300);
         rig.core.tell_time(now);
@@ -306,10 +306,10 @@ fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() 
             rig.disk.wait(!again, &mut done).expect("no fault");
             done.drain(..).for_each(|completion| rig.core.complete(completion));
         }
-        if rig.core.end.sequence == 2 {
-            let (zeros, used) = (zeros_in(&rig, 3), rig.core.end.offset);
-            assert!(zeros <= 2 * used + segments::ZERO_SLICE_LEN, "{zeros} bytes of zeros when {used} were used");
-            assert!(zeros + 2 * segments::ZERO_SLICE_LEN >= LEN.min(2 * used), "{zeros} when {used} were used");
+        if rig.core.frames.end.sequence == 2 {
+            let (zeros, used) = (zeros_in(&rig, 3), rig.core.frames.end.offset);
+            assert!(zeros <= 2 * used + zeroing::ZERO_SLICE_LEN, "{zeros} bytes of zeros when {used} were used");
+            assert!(zeros + 2 * zeroing::ZERO_SLICE_LEN >= LEN.min(2 * used), "{zeros} when {used} were used");
         }
     }
     // Nobody writes any more: nobody waits either.

@@ -6,7 +6,7 @@ use super::*;
 fn full() -> Rig {
     let mut rig = Rig::new(options());
     rig.disk.set_copies_on_write(true);
-    while rig.core.segments.len() < 2 {
+    while rig.core.segments.in_use.len() < 2 {
         rig.append(3);
         rig.settle();
     }
@@ -102,7 +102,7 @@ fn what_is_kept_goes_while_a_frame_waits_for_room() {
     rig.next = 101;
     rig.disk.set_copies_on_write(true);
     rig.core.handle(Command::Keep(Some(Zxid(100))));
-    while rig.core.segments.len() < 2 {
+    while rig.core.segments.in_use.len() < 2 {
         rig.append(3);
         rig.settle();
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::storage::core::{self, Command, LogCore};
-use crate::storage::disk::is_beside_snapshots;
+use crate::storage::is_beside_snapshots;
 use crate::storage::log::{segment_name, segment_sequence};
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -17,8 +17,8 @@ fn how() -> core::Options {
 /// The folder after so many writes, with a snapshot every fifty, and the tree's contents then.
 fn history() -> BTreeMap<i64, (Files, Vec<String>)> {
     let mut disk = SimDisk::new(3);
-    let Recovered { mut tree, tail, .. } = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("empty");
-    let mut core = LogCore::open(&mut disk, how(), &tail, 9).expect("no fault");
+    let Recovered { mut tree, log, .. } = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("empty");
+    let mut core = LogCore::open(&mut disk, how(), &log, 9).expect("no fault");
     let mut states = BTreeMap::from([(0, (disk.files(), contents(tree.view())))]);
     for number in 1..=MOMENTS[MOMENTS.len() - 1] {
         let (zxid, record) = create(&mut tree, &format!("/n{number}"));
@@ -47,13 +47,13 @@ fn mixed(log: &Files, snapshots: &Files) -> SimDisk {
 fn go_on(disk: &mut SimDisk, expected: &[String]) {
     for start in 0..3 {
         let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("it starts");
-        let Recovered { mut tree, tail, .. } = found;
-        assert_eq!(tail.behind_snapshot.is_some(), start == 0, "start {start}");
+        let Recovered { mut tree, log, .. } = found;
+        assert_eq!(log.repairs.behind_snapshot.is_some(), start == 0, "start {start}");
         assert_eq!(contents(tree.view()).len(), expected.len() + start);
         assert!(
             expected.iter().filter(|line| !line.starts_with("/ ")).all(|line| contents(tree.view()).contains(line))
         );
-        let mut core = LogCore::open(disk, how(), &tail, 77).expect("no fault");
+        let mut core = LogCore::open(disk, how(), &log, 77).expect("no fault");
         let (zxid, record) = create(&mut tree, &format!("/later-{start}"));
         let mut builder = BatchBuilder::new();
         builder.push(zxid, &record);
@@ -82,14 +82,14 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
         let mut disk = old.restart();
         let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("it starts");
         disk.cut_power_after(disk.operations() + operations);
-        let opened = LogCore::open(&mut disk, how(), &found.tail, 77);
+        let opened = LogCore::open(&mut disk, how(), &found.log, 77);
         for seed in 0..8 {
             let mut image = disk.crash_image(seed);
             let again = recover(&mut image, &Options::default(), &mut |_| {})
                 .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
             assert_eq!(contents(again.tree.view()), states[&200].1);
             // Seed 11467 of the simulator: half of the new segment was in the way of the next start.
-            LogCore::open(&mut image, how(), &again.tail, 77)
+            LogCore::open(&mut image, how(), &again.log, 77)
                 .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
         }
         if opened.is_ok() {
@@ -116,7 +116,7 @@ fn stays_in_doubt(old: &SimDisk, member: &Options) {
         let found = recover(&mut disk.clone(), member, &mut |_| {}).expect("it starts");
         assert!(found.epochs.in_doubt);
         disk.cut_power_after(disk.operations() + operations);
-        let opened = LogCore::open(&mut disk, how(), &found.tail, 77);
+        let opened = LogCore::open(&mut disk, how(), &found.log, 77);
         for seed in 0..8 {
             let again = recover(&mut disk.crash_image(seed), member, &mut |_| {}).expect("it starts again");
             assert!(again.epochs.in_doubt, "power off behind {operations} operations, image {seed}");

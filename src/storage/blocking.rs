@@ -1,0 +1,72 @@
+//! Disk operations that return only when they are complete. They serve recovery and rare commands, never appends.
+
+use super::disk::{Disk, DiskError, FileId, Operation};
+use super::error::StorageError;
+
+/// No other operation is in flight, so any token identifies the completion.
+const TOKEN: u64 = 2;
+
+/// Reads up to `len` bytes of a file from `offset`; fewer if it ends before.
+pub(crate) fn read_range(disk: &mut dyn Disk, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, StorageError> {
+    let file = disk.open(name)?;
+    let result = disk.len(file).and_then(|file_len| {
+        // `len` may be a generous limit, which a process under `ulimit -v` cannot allocate.
+        let mut bytes = vec![0; file_len.saturating_sub(offset).min(len as u64) as usize];
+        let read = read_full(disk, file, offset, &mut bytes)?;
+        bytes.truncate(read);
+        Ok(bytes)
+    });
+    disk.close(file);
+    Ok(result?)
+}
+
+/// Reads until the buffer is full or the file ends.
+pub(crate) fn read_full(disk: &mut dyn Disk, file: FileId, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
+    let mut done = 0;
+    while done < buffer.len() {
+        let read = disk.read(file, offset + done as u64, &mut buffer[done..])?;
+        if read == 0 {
+            break;
+        }
+        done += read;
+    }
+    Ok(done)
+}
+
+/// Syncs a file and waits for completion. No other I/O may be in flight.
+pub(super) fn sync_now(disk: &mut dyn Disk, file: FileId) -> Result<(), DiskError> {
+    perform_now(disk, file, Operation::Sync)
+}
+
+/// Submits an operation and waits for completion. No other I/O may be in flight.
+pub(super) fn perform_now(disk: &mut dyn Disk, file: FileId, operation: Operation) -> Result<(), DiskError> {
+    disk.submit(file, operation, TOKEN)?;
+    let mut done = Vec::new();
+    while done.is_empty() {
+        disk.wait(true, &mut done)?;
+    }
+    done.pop().map_or(Ok(()), |completion| completion.result)
+}
+
+pub(super) fn remove_if_present(disk: &mut dyn Disk, name: &str) -> Result<(), DiskError> {
+    match disk.remove(name) {
+        Ok(()) | Err(DiskError::NotFound { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::log::format::SEGMENT_LEN_MAX;
+    use crate::storage::sim_disk::SimDisk;
+
+    #[test]
+    fn a_read_allocates_no_more_than_the_file_has() {
+        let mut disk = SimDisk::with_files([("file".to_owned(), vec![7; 100])]);
+        for (offset, len) in [(0, 100), (60, 40), (200, 0)] {
+            let bytes = read_range(&mut disk, "file", offset, SEGMENT_LEN_MAX as usize).expect("the file exists");
+            assert_eq!((bytes.capacity(), bytes), (len, vec![7; len]));
+        }
+    }
+}

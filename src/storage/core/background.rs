@@ -1,0 +1,199 @@
+//! Schedules the one operation that may run next to a frame, and dispatches its completion.
+
+use std::mem;
+
+use super::{LogCore, TOKEN_BACKGROUND};
+use crate::storage::disk::{BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
+use crate::storage::error::StorageError;
+use crate::storage::log::{Marker, Position};
+use crate::storage::snapshot::SnapshotDone;
+use crate::time::Instant;
+
+/// The background operation in flight.
+pub(super) enum Background {
+    /// Zero-fills part of a segment before it is used.
+    Zero {
+        sequence: u64,
+        start: u64,
+        end: u64,
+    },
+    /// The sync that ends zero-filling.
+    ZeroSync {
+        sequence: u64,
+    },
+    /// The sync that makes a new segment's length durable.
+    Reserve,
+    /// Syncs a full segment that was written without `force_sync`.
+    RetiredSync,
+    /// Syncs the current segment, written without `force_sync`, through this position.
+    LogSync(Position),
+    Marker(Marker),
+    SnapshotWrite,
+    SnapshotSync,
+    SnapshotRead,
+    /// Syncs the directory after a complete snapshot was renamed.
+    Publish(SnapshotDone),
+    /// Syncs the directory after purged files were renamed.
+    PurgeNames,
+    /// Frees one piece of a purged file.
+    PurgeFree {
+        left: u64,
+    },
+    PurgeSync,
+    PurgeRemove,
+}
+
+/// The slot for the background operation, and its share of the device.
+#[derive(Default)]
+pub(super) struct BackgroundSlot {
+    in_flight: Option<Background>,
+    /// When the last operation was submitted.
+    submitted_at: Option<Instant>,
+    /// One slice of work is still allowed before the next frame.
+    has_slice: bool,
+    /// Background work has not had a turn since the last frame was submitted.
+    is_turn_due: bool,
+}
+
+impl BackgroundSlot {
+    pub(super) fn in_flight(&self) -> Option<&Background> {
+        self.in_flight.as_ref()
+    }
+
+    pub(super) const fn is_free(&self) -> bool {
+        self.in_flight.is_none()
+    }
+
+    pub(super) fn busy_since(&self) -> Option<Instant> {
+        self.in_flight.as_ref().and(self.submitted_at)
+    }
+
+    pub(super) fn grant_slice(&mut self) {
+        self.has_slice = true;
+    }
+
+    pub(super) fn use_slice(&mut self) {
+        self.has_slice = false;
+    }
+
+    /// Grants one slice, and a turn to use it before the next frame.
+    pub(super) fn grant_turn(&mut self) {
+        self.grant_slice();
+        self.is_turn_due = true;
+    }
+
+    /// Uses up the turn. Returns whether one was due.
+    pub(super) fn take_turn(&mut self) -> bool {
+        mem::take(&mut self.is_turn_due)
+    }
+
+    fn occupy(&mut self, background: Background, now: Option<Instant>) {
+        self.use_slice();
+        self.in_flight = Some(background);
+        self.submitted_at = now;
+    }
+}
+
+impl LogCore {
+    /// Whether a background slice may run now: always if the log is quiet, otherwise one per frame.
+    fn slice_allowed(&self) -> bool {
+        self.background.has_slice
+            || self.frames.is_refused()
+            || self.waits_for_snapshot()
+            || self.is_quiet()
+            || (!self.is_appending() && self.segments.next.ready().is_none())
+    }
+
+    pub(super) fn submit_background(
+        &mut self,
+        disk: &mut dyn Disk,
+        file: FileId,
+        operation: Operation,
+        background: Background,
+    ) -> Result<(), DiskError> {
+        assert!(self.background.is_free(), "two background operations at once");
+        disk.submit(file, operation, TOKEN_BACKGROUND)?;
+        self.background.occupy(background, self.activity.now());
+        Ok(())
+    }
+
+    pub(super) fn submit_names(
+        &mut self,
+        disk: &mut dyn Disk,
+        operation: NameOperation,
+        background: Background,
+    ) -> Result<(), DiskError> {
+        assert!(self.background.is_free(), "two background operations at once");
+        disk.submit_names(operation, TOKEN_BACKGROUND)?;
+        self.background.occupy(background, self.activity.now());
+        Ok(())
+    }
+
+    /// Starts the most urgent background work. Returns whether more work needs no completion.
+    pub(super) fn do_background(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        if let Some(after) = self.controls.barrier()
+            && !self.is_appending()
+            && self.frames.durable.zxid >= after
+        {
+            return self.do_control(disk);
+        }
+        if self.is_closing() && (self.is_quiet() || self.drop_blocked_writes()) {
+            return Ok(self.do_close(disk)?);
+        }
+        if self.do_marker(disk)? || self.do_retired(disk)? || self.do_reserve(disk)? {
+            return Ok(false);
+        }
+        if self.is_closing() || !self.slice_allowed() {
+            return Ok(false);
+        }
+        // A purge pauses between its steps, so lower-priority work still gets most turns.
+        if self.do_purge(disk)? || self.zeroing.pays_off() && !self.waits_for_snapshot() && self.do_zero(disk)? {
+            return Ok(false);
+        }
+        let again = self.do_snapshot(disk)?;
+        // Paused work waits for time to pass, which produces no completion. If a frame is in flight, its completion
+        // triggers the next step.
+        let is_resting = self.background.is_free()
+            && self.is_quiet()
+            && match self.snapshots.job() {
+                Some(_) => self.rest().is_some_and(|rest| !rest.is_zero()),
+                None => self.is_purging(),
+            };
+        Ok(again || is_resting)
+    }
+
+    pub(super) fn complete_background(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
+        let background =
+            self.background.in_flight.take().expect("a background operation completed that was not under way");
+        let is_full = matches!(result, Err(DiskError::Full { .. }));
+        match background {
+            Background::Zero { sequence, end, .. } => self.complete_zero(sequence, end, block, result),
+            Background::SnapshotWrite | Background::SnapshotSync => {
+                self.complete_snapshot(block, result);
+            }
+            Background::SnapshotRead => self.complete_snapshot_read(block, result),
+            Background::PurgeRemove => self.complete_purge_remove(result),
+            // Neither is essential: the marker only helps to detect corruption, and zeros only speed up appends.
+            Background::Marker(marker) if is_full => {
+                self.buffers.keep(block);
+                self.marker.complete(&marker);
+            }
+            Background::ZeroSync { sequence } if is_full && self.options.force_sync => {
+                self.complete_zero_sync(sequence)
+            }
+            _ if result.is_err() => self.fail(result.expect_err("checked")),
+            Background::ZeroSync { sequence } => self.complete_zero_sync(sequence),
+            Background::Reserve => self.complete_reserve(),
+            Background::RetiredSync => self.complete_retired(),
+            Background::LogSync(through) => self.complete_log_sync(through),
+            Background::Marker(marker) => {
+                self.buffers.keep(block);
+                self.marker.complete(&marker);
+            }
+            Background::Publish(done) => self.complete_publish(done),
+            Background::PurgeNames => self.complete_purge_names(),
+            Background::PurgeFree { left } => self.complete_purge_free(left),
+            Background::PurgeSync => self.complete_purge_sync(),
+        }
+    }
+}

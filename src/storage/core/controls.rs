@@ -1,0 +1,76 @@
+//! Queues the commands that must run between two appends: truncation, saving the epochs, installing a snapshot.
+
+use std::collections::VecDeque;
+
+use super::LogCore;
+use super::interface::Report;
+use crate::ids::Zxid;
+use crate::storage::disk::{Disk, DiskError};
+use crate::storage::epochs::{self, EpochChange};
+use crate::storage::error::StorageError;
+use crate::storage::snapshot::SnapshotSource;
+
+/// A command that runs only when no I/O is in flight.
+pub(super) enum Control {
+    Truncate { to: Zxid },
+    SaveEpochs(EpochChange),
+    Install { source: Box<dyn SnapshotSource>, log_id: u64 },
+}
+
+/// Commands that wait for all earlier appends, each with the last zxid it waits for.
+#[derive(Default)]
+pub(super) struct Controls(VecDeque<(Zxid, Control)>);
+
+impl Controls {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The first command runs after the record of this zxid, and before any later one.
+    pub(super) fn barrier(&self) -> Option<Zxid> {
+        self.0.front().map(|&(after, _)| after)
+    }
+
+    /// Stops waiting for records after `end`, which the log has discarded.
+    pub(super) fn limit_barriers(&mut self, end: Zxid) {
+        self.0.iter_mut().for_each(|(after, _)| *after = end.min(*after));
+    }
+}
+
+impl LogCore {
+    pub(super) fn handle_control(&mut self, control: Control) {
+        assert!(!self.is_closing(), "command received after close");
+        assert!(!self.is_rebuilding(), "command received while the log is truncated or replaced");
+        let last = self.frames.last_accepted();
+        self.controls.0.push_back((last, control));
+    }
+
+    /// Whether a truncation or snapshot installation is pending.
+    pub(super) fn is_rebuilding(&self) -> bool {
+        let waits = |(_, control): &(Zxid, Control)| !matches!(control, Control::SaveEpochs(_));
+        self.controls.0.iter().any(waits) || self.snapshots.is_installing()
+    }
+
+    /// Runs the first control command. Returns whether more work needs no completion.
+    pub(super) fn do_control(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        if self.sync_log(disk, self.frames.durable.zxid)? {
+            return Ok(false);
+        }
+        match self.controls.0.pop_front() {
+            Some((_, Control::Truncate { to })) => self.do_truncate(disk, to)?,
+            Some((_, Control::SaveEpochs(change))) => {
+                self.reports.push_back(match epochs::save(disk, change) {
+                    Ok(()) => Report::EpochsSaved,
+                    Err(error @ StorageError::Disk(DiskError::Full { .. })) => Report::EpochsFailed { error },
+                    Err(error) => return Err(error),
+                });
+            }
+            Some((_, Control::Install { source, log_id })) => {
+                self.give_up_snapshot(disk)?;
+                self.begin_snapshot(disk, source, Some(log_id))?;
+            }
+            None => {}
+        }
+        Ok(true)
+    }
+}

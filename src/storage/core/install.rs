@@ -1,0 +1,93 @@
+//! Replaces the whole state with a snapshot from the leader. The commit is the rename of a new segment
+//! ([`super::new_segment`]).
+//!
+//! Before that rename, the snapshot must be durable under a separate name ([`installed_name`]), so that it cannot
+//! conflict with the old log's snapshots.
+
+use super::LogCore;
+use super::interface::{Options, Report};
+use super::kept::set_aside;
+use super::new_segment::{begin_segment, unused_sequence};
+use crate::ids::Zxid;
+use crate::storage::blocking::remove_if_present;
+use crate::storage::disk::{Disk, DiskError};
+use crate::storage::error::StorageError;
+use crate::storage::log::format::{Position, segment_sequence};
+use crate::storage::log::marker::MARKER_NAME;
+use crate::storage::snapshot::format::{installed_name, snapshot_name, snapshot_zxid};
+use crate::storage::unrepaired::UnrepairedLog;
+
+impl LogCore {
+    /// Starts a new log after a snapshot that is durable under its [`installed_name`], and reports the result.
+    pub(super) fn do_replace(
+        &mut self,
+        disk: &mut dyn Disk,
+        zxid: Zxid,
+        log_id: u64,
+        is_foreign: bool,
+    ) -> Result<(), StorageError> {
+        self.close_for_rewrite(disk)?;
+        if is_foreign {
+            // The current state is more valuable than the one kept earlier. Drop the earlier one before the new log
+            // starts, so that a restart after a power failure keeps the newly obsolete files.
+            self.drop_kept(disk)?;
+        }
+        match replace(disk, zxid, log_id, &self.options)? {
+            Replaced::By(log) => {
+                let had_kept = !self.kept.files.is_empty();
+                self.reopen(disk, &log)?;
+                self.room.reset();
+                if !had_kept && !self.kept.files.is_empty() {
+                    self.reports.push_back(Report::Kept { files: self.kept.files.clone() });
+                }
+                self.reports.push_back(Report::Installed { zxid });
+                Ok(())
+            }
+            Replaced::NoRoom(error) => {
+                // The old log is intact and only needs to be reopened.
+                remove_if_present(disk, &installed_name(zxid))?;
+                let from = self.segments.in_use.last().map_or(self.frames.end.zxid, |&(_, base)| base);
+                let mut log = UnrepairedLog::reread(disk, from)?;
+                if log.tail.log_id.is_none() {
+                    (log.tail.log_id, log.tail.end) = (Some(self.log_id), self.frames.end);
+                }
+                self.reopen(disk, &log)?;
+                self.reports.push_back(Report::InstallFailed { zxid, error: error.into() });
+                Ok(())
+            }
+        }
+    }
+}
+
+/// The result of replacing a log.
+enum Replaced {
+    /// The new log.
+    By(Box<UnrepairedLog>),
+    /// The disk is full. The old log is unchanged.
+    NoRoom(DiskError),
+}
+
+/// Starts the log `log_id` after the snapshot of `zxid` and makes all earlier files obsolete. The snapshot must be
+/// durable under its [`installed_name`], and no I/O may be in flight.
+///
+/// # Errors
+/// If a disk operation fails. The next start then finds either the whole old state, or the snapshot and the new log.
+fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> Result<Replaced, StorageError> {
+    let sequence = unused_sequence(disk)?;
+    match begin_segment(disk, sequence, options, log_id, Position::start(log_id, zxid), None) {
+        Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Replaced::NoRoom(error)),
+        begun => begun?,
+    }
+    // From here on only the snapshot and the new log are valid. There is no rollback if the next steps run out of
+    // space, which even directory updates can.
+    disk.sync_directory()?;
+    let is_void =
+        |name: &str| snapshot_zxid(name).is_some() || segment_sequence(name).is_some_and(|other| other != sequence);
+    let void: Vec<_> = disk.list()?.into_iter().filter(|entry| is_void(&entry.name)).collect();
+    set_aside(disk, &void, Some(log_id))?;
+    remove_if_present(disk, MARKER_NAME)?;
+    // Rename last, because a snapshot of the old log may have had the same name.
+    disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
+    disk.sync_directory()?;
+    Ok(Replaced::By(Box::new(UnrepairedLog::reread(disk, zxid)?)))
+}

@@ -1,0 +1,79 @@
+//! Starts a segment that does not simply follow the end of the log. Truncation, snapshot installation and repair use
+//! it to discard records atomically.
+//!
+//! The commit is one rename. The new segment records where the log continues (see [`crate::storage::log::format`]). It
+//! is written as [`NEW_NAME`], synced, and renamed to the next sequence number. The directory holds the whole old log
+//! until that rename is durable, and the whole new log afterwards. Recovery skips the obsolete files, which are removed
+//! only after the rename. Acknowledged data is never overwritten.
+
+use super::interface::Options;
+use crate::storage::blocking::{perform_now, remove_if_present, sync_now};
+use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
+use crate::storage::error::StorageError;
+use crate::storage::log::BatchBuilder;
+use crate::storage::log::batch::base_frame;
+use crate::storage::log::format::{
+    NEW_NAME, Position, SEGMENT_HEADER_LEN, SegmentHeader, segment_name, segment_sequence,
+};
+
+/// A sequence number above that of every segment file. It is also above 1, which distinguishes a replacement log from
+/// one that started in an empty directory.
+pub(super) fn unused_sequence(disk: &mut dyn Disk) -> Result<u64, DiskError> {
+    let last = disk.list()?.iter().filter_map(|entry| segment_sequence(&entry.name)).max();
+    Ok(last.unwrap_or(0).max(1) + 1)
+}
+
+/// Writes a segment that continues from `link` with `records`, if any, and renames it into place atomically. The next
+/// directory sync makes the rename durable. If the disk is full, the log is unchanged.
+pub(super) fn begin_segment(
+    disk: &mut dyn Disk,
+    sequence: u64,
+    options: &Options,
+    log_id: u64,
+    link: Position,
+    records: Option<BatchBuilder>,
+) -> Result<(), StorageError> {
+    let before = Position { sequence, offset: SEGMENT_HEADER_LEN as u64, ..link };
+    let zxid_first = records.as_ref().and_then(BatchBuilder::first).unwrap_or(link.zxid);
+    let (frame, _) = match records.and_then(BatchBuilder::finish) {
+        Some(batch) => batch.seal(log_id, before, false),
+        None => base_frame(log_id, before),
+    };
+    let name = segment_name(sequence);
+    // Remove the segment preallocated under this number to free space. A power failure may leave either file, neither,
+    // or a partial new one.
+    remove_if_present(disk, &name)?;
+    remove_if_present(disk, NEW_NAME)?;
+    disk.sync_directory()?;
+    let needed = (SEGMENT_HEADER_LEN + frame.len()) as u64;
+    let mut len = options.segment_len_within(disk.free_bytes()).max(needed);
+    let file = match disk.create(NEW_NAME, len) {
+        // Fall back to a minimal segment. The log continues in the next one once there is space.
+        Err(DiskError::Full { .. }) => {
+            len = needed;
+            disk.create(NEW_NAME, len)?
+        }
+        created => created?,
+    };
+    let header = SegmentHeader { log_id, sequence, segment_len: len, zxid_first, previous: link };
+    let block = with_header(&header, &frame);
+    let write = Operation::Write { offset: 0, block, durable: true };
+    let written = perform_now(disk, file, write).and_then(|()| sync_now(disk, file));
+    disk.close(file);
+    if let Err(error) = written {
+        if matches!(error, DiskError::Full { .. }) {
+            remove_if_present(disk, NEW_NAME)?;
+        }
+        return Err(error.into());
+    }
+    disk.rename(NEW_NAME, &name)?;
+    Ok(())
+}
+
+/// The segment's header block and its first frame as one buffer.
+pub(super) fn with_header(header: &SegmentHeader, frame: &BlockBuf) -> BlockBuf {
+    let mut block = BlockBuf::zeroed(SEGMENT_HEADER_LEN + frame.len());
+    header.encode(&mut block.bytes_mut()[..SEGMENT_HEADER_LEN]);
+    block.bytes_mut()[SEGMENT_HEADER_LEN..].copy_from_slice(frame.bytes());
+    block
+}

@@ -1,0 +1,131 @@
+//! Performs the repairs that recovery has listed, and removes the incomplete files that a crash has left.
+
+use super::interface::Options;
+use super::kept::{is_kept, set_aside};
+use super::new_segment::{begin_segment, unused_sequence};
+use super::purge::is_purged;
+use crate::ids::Zxid;
+use crate::storage::blocking::sync_now;
+use crate::storage::disk::{Disk, DiskError};
+use crate::storage::epochs;
+use crate::storage::error::StorageError;
+use crate::storage::log::LogTail;
+use crate::storage::log::format::{NEW_NAME, segment_sequence};
+use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME};
+use crate::storage::snapshot::format::{
+    damaged_name, installed_name, installed_zxid, is_damaged, is_temporary, snapshot_name, snapshot_zxid,
+};
+use crate::storage::unrepaired::UnrepairedLog;
+
+/// The contents of a directory after its repair.
+pub(super) struct RepairedLog {
+    pub(super) tail: LogTail,
+    /// Zxids of the valid snapshots, ascending.
+    pub(super) snapshots: Vec<Zxid>,
+    /// The files of a replaced state.
+    pub(super) kept: Vec<String>,
+    /// Corrupted snapshots and unreachable segments, for the next purge.
+    pub(super) leftovers: Vec<String>,
+    pub(super) has_marker: bool,
+}
+
+/// The changed names are durable only after the next directory sync.
+pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options) -> Result<RepairedLog, StorageError> {
+    // The directory entries that recovery read may not be durable. Sync them before removing the files they make
+    // obsolete.
+    disk.sync_directory()?;
+    if log.repairs.behind_snapshot.is_some() {
+        if let Some(epochs) = log.unsaved_epochs {
+            // Save first: once the new segment exists, the next start cannot detect that data was lost.
+            epochs::save(disk, epochs.into())?;
+        }
+        let log = begin_after_snapshot(disk, log, options)?;
+        return repair(disk, &log, options);
+    }
+    let mut repaired = clean_up_files(disk, log)?;
+    if let Some(zxid) = log.snapshots.installed {
+        // Rename last, because an obsolete snapshot of the old log may have had the same name.
+        disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
+        repaired.snapshots.push(zxid);
+    }
+    if let Some(epochs) = log.unsaved_epochs {
+        match epochs::save(disk, epochs.into()) {
+            Ok(()) => {}
+            // The next start derives the same epochs if the existing files are durable. They must be, because the
+            // log may still have space for transactions of that epoch.
+            Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
+            Err(error) => return Err(error),
+        }
+    }
+    repaired.snapshots.sort_unstable();
+    Ok(repaired)
+}
+
+/// Removes or renames incomplete, obsolete and corrupted files, and lists the others.
+fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLog, StorageError> {
+    let tail = &log.tail;
+    let mut snapshots = Vec::new();
+    let mut has_marker = false;
+    let (mut leftovers, mut void) = (Vec::new(), Vec::new());
+    let oldest = tail.segments.first().map_or(0, |&(sequence, _)| sequence);
+    for entry in disk.list()? {
+        let installed = installed_zxid(&entry.name);
+        if installed.is_some() && installed == log.snapshots.installed {
+            // A crash came after the new log was created and before this snapshot was renamed.
+            continue;
+        }
+        let half_made = is_temporary(&entry.name)
+            || is_purged(&entry.name)
+            || installed.is_some()
+            || entry.name == NEW_NAME
+            || (entry.name == MARKER_NAME && entry.len != MARKER_LEN as u64);
+        let damaged = snapshot_zxid(&entry.name).filter(|zxid| log.snapshots.damaged.contains(zxid));
+        if half_made || log.is_obsolete(&entry.name) && entry.name == MARKER_NAME {
+            disk.remove(&entry.name)?;
+        } else if log.is_obsolete(&entry.name) {
+            void.push(entry);
+        } else if let Some(zxid) = damaged {
+            // The snapshot is not needed and must not count as retained. The new name tells the next start, which
+            // may never read the file.
+            match disk.rename(&entry.name, &damaged_name(zxid)) {
+                Ok(()) => leftovers.push(damaged_name(zxid)),
+                // No space even for a rename, so only this run knows about the corruption.
+                Err(DiskError::Full { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        } else {
+            snapshots.extend(snapshot_zxid(&entry.name));
+            has_marker |= entry.name == MARKER_NAME;
+            let is_orphan = segment_sequence(&entry.name).is_some_and(|sequence| sequence < oldest);
+            leftovers.extend((is_orphan || is_damaged(&entry.name)).then_some(entry.name));
+        }
+    }
+    set_aside(disk, &void, tail.log_id)?;
+    let kept = disk.list()?.into_iter().map(|entry| entry.name).filter(|name| is_kept(name)).collect();
+    Ok(RepairedLog { tail: tail.clone(), snapshots, kept, leftovers, has_marker })
+}
+
+/// Starts a new segment after the recovered snapshot, because the existing segments end before it (see
+/// [`crate::storage::log::LogRepairs::behind_snapshot`]). This makes those segments obsolete.
+///
+/// # Errors
+/// If a disk operation fails. The directory is then either unchanged or contains the new segment.
+fn begin_after_snapshot(
+    disk: &mut dyn Disk,
+    old: &UnrepairedLog,
+    options: &Options,
+) -> Result<UnrepairedLog, StorageError> {
+    let zxid = old.tail.end.zxid;
+    let log_id = old.tail.log_id.expect("a log that ends before a snapshot has a segment");
+    // The snapshot may be a fresh, unsynced copy. Only it holds the transactions that the old segments lack.
+    let snapshot = disk.open(&snapshot_name(zxid))?;
+    let synced = sync_now(disk, snapshot);
+    disk.close(snapshot);
+    synced?;
+    let sequence = unused_sequence(disk)?;
+    begin_segment(disk, sequence, options, log_id, old.tail.end, None)?;
+    disk.sync_directory()?;
+    let UnrepairedLog { tail, mut repairs, .. } = UnrepairedLog::reread(disk, zxid)?;
+    repairs.obsolete.extend_from_slice(&old.repairs.obsolete);
+    Ok(UnrepairedLog { tail, repairs, snapshots: old.snapshots.clone(), unsaved_epochs: old.unsaved_epochs })
+}

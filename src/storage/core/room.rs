@@ -1,0 +1,141 @@
+//! Accounts for the disk space that appends may use, and decides when the caller needs a new [`Report::Room`].
+
+use std::mem;
+
+use super::LogCore;
+use super::interface::{Options, Report};
+use super::segments::OpenSegment;
+use crate::storage::log::format::SEGMENT_HEADER_LEN;
+
+pub(super) struct Room {
+    /// Total cost of the batches submitted to the log.
+    consumed: u64,
+    /// The device has no space for another segment, or for a refused frame.
+    is_full: bool,
+    /// An allocation is worth trying. A failure clears this, and a tick or a purge step sets it again.
+    may_retry: bool,
+    /// A write to preallocated blocks has failed for lack of space.
+    copies_on_write: bool,
+    reported: Reported,
+    /// The caller gets a report even if nothing has changed.
+    is_report_due: bool,
+}
+
+/// The contents of the last report.
+#[derive(Clone, Copy, Default)]
+struct Reported {
+    admit_through: u64,
+    is_full: bool,
+}
+
+impl Room {
+    pub(super) fn new() -> Self {
+        Self {
+            consumed: 0,
+            is_full: false,
+            may_retry: true,
+            copies_on_write: false,
+            reported: Reported::default(),
+            is_report_due: true,
+        }
+    }
+
+    pub(super) fn consumed(&self) -> u64 {
+        self.consumed
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    pub(super) fn may_retry(&self) -> bool {
+        self.may_retry
+    }
+
+    pub(super) fn copies_on_write(&self) -> bool {
+        self.copies_on_write
+    }
+
+    pub(super) fn consume(&mut self, cost: u64) {
+        self.consumed += cost;
+    }
+
+    pub(super) fn allow_retry(&mut self) {
+        self.may_retry = true;
+    }
+
+    /// Uses up the permission to retry. Returns whether there was one.
+    pub(super) fn take_retry(&mut self) -> bool {
+        mem::take(&mut self.may_retry)
+    }
+
+    pub(super) fn record_allocation(&mut self) {
+        self.is_full = false;
+    }
+
+    pub(super) fn record_failed_allocation(&mut self) {
+        self.is_full = true;
+        self.may_retry = false;
+        // Report after every attempt, so that a caller that retries with a tick gets an answer.
+        self.is_report_due = true;
+    }
+
+    /// Records that a write ran out of space although its blocks were preallocated.
+    pub(super) fn record_refused_write(&mut self) {
+        self.copies_on_write = true;
+        self.record_failed_allocation();
+    }
+
+    /// Continues the accounting of the core that had the directory open before.
+    pub(super) fn continue_from(&mut self, old: &Self) {
+        self.consumed = old.consumed;
+        self.reported = Reported::default();
+    }
+
+    /// Resets the cost and space accounting, as the caller does with its own. No earlier batch is pending, because the
+    /// caller waits for the report that announces the reset.
+    pub(super) fn reset(&mut self) {
+        self.consumed = 0;
+        self.reported = Reported::default();
+        self.is_report_due = true;
+    }
+
+    /// Returns a report if one is due, or if `available` bytes differ significantly from the last report.
+    fn take_report(&mut self, available: u64, options: &Options) -> Option<Report> {
+        let admit_through = self.consumed + available;
+        let told = self.reported.admit_through;
+        // With short segments, even a small increase can unblock waiting writes.
+        let is_scarce = options.short_segments.is_some_and(|short| told < self.consumed + short.segment_len_min);
+        let has_grown = admit_through >= told + options.segment_len / 16 || is_scarce && admit_through > told;
+        let is_due = mem::take(&mut self.is_report_due);
+        let is_revoked = self.copies_on_write && admit_through < told;
+        if !(has_grown || is_revoked || is_due || self.is_full != self.reported.is_full) {
+            return None;
+        }
+        let admit_through = if is_revoked { admit_through } else { admit_through.max(told) };
+        self.reported = Reported { admit_through, is_full: self.is_full };
+        Some(Report::Room { admit_through, full: self.is_full })
+    }
+}
+
+impl LogCore {
+    /// Computes the guaranteed space for appends, and reports it if it changed significantly.
+    pub(super) fn report_room(&mut self) {
+        let rest = self.segments.current.as_ref().map(|segment| segment.len - self.frames.end.offset);
+        let ahead = self.segments.next.ready().map(|segment| segment.len - SEGMENT_HEADER_LEN as u64);
+        let room = match (rest, ahead) {
+            (Some(_), None)
+                if self.room.copies_on_write()
+                    && self.segments.current.as_ref().is_some_and(OpenSegment::may_have_zeros) =>
+            {
+                0
+            }
+            (Some(rest), Some(ahead)) => (rest + ahead).saturating_sub(self.options.waste_max()),
+            (Some(room), None) | (None, Some(room)) => room,
+            (None, None) => 0,
+        };
+        if let Some(report) = self.room.take_report(room, &self.options) {
+            self.reports.push_back(report);
+        }
+    }
+}

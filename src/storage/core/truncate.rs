@@ -1,0 +1,195 @@
+//! Truncates the log. The commit is the rename of a new segment ([`super::new_segment`]).
+//!
+//! Before that rename, no snapshot may be newer than the truncation point, because it would restore the discarded
+//! records. An older snapshot, or the start of the log, must cover the history before that point.
+
+use super::LogCore;
+use super::interface::{Options, Report};
+use super::new_segment::begin_segment;
+use crate::ids::Zxid;
+use crate::storage::blocking::{read_range, remove_if_present};
+use crate::storage::disk::Disk;
+use crate::storage::error::StorageError;
+use crate::storage::log::format::{Position, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, segment_name, segment_sequence};
+use crate::storage::log::scan::{Frame, FrameCheck, check_frame};
+use crate::storage::log::{BatchBuilder, LogIndex, LogTail};
+use crate::storage::snapshot::SnapshotReader;
+use crate::storage::snapshot::format::snapshot_zxid;
+use crate::storage::unrepaired::UnrepairedLog;
+
+impl LogCore {
+    /// Truncates the log, reopens it and reports the result.
+    pub(super) fn do_truncate(&mut self, disk: &mut dyn Disk, to: Zxid) -> Result<(), StorageError> {
+        self.give_up_snapshot(disk)?;
+        match plan(disk, to)? {
+            Plan::Truncate(truncation) => {
+                self.close_for_rewrite(disk)?;
+                let log = truncation.perform(disk, &self.options)?;
+                self.reopen(disk, &log)?;
+                self.room.reset();
+                self.reports.push_back(Report::Truncated { through: log.tail.end.zxid });
+            }
+            Plan::Nothing => {
+                self.room.reset();
+                self.reports.push_back(Report::Truncated { through: self.frames.durable.zxid });
+            }
+            Plan::Impossible(error) => self.reports.push_back(Report::TruncateImpossible { to, error }),
+        }
+        Ok(())
+    }
+}
+
+/// The result of planning a truncation.
+enum Plan {
+    /// Truncation is possible: call [`Truncation::perform`].
+    Truncate(Truncation),
+    /// No record follows the truncation point.
+    Nothing,
+    /// The history before the truncation point is not available.
+    Impossible(StorageError),
+}
+
+/// A validated truncation.
+struct Truncation {
+    to: Zxid,
+    log_id: u64,
+    /// Sequence number of the segment in which the log continues.
+    sequence: u64,
+    surviving: Surviving,
+}
+
+/// Plans to truncate the log after the last record whose zxid is at most `to`. Does not modify the disk.
+///
+/// # Errors
+/// If a disk operation fails or the log is corrupted.
+fn plan(disk: &mut dyn Disk, to: Zxid) -> Result<Plan, StorageError> {
+    let index = LogIndex::read(disk)?;
+    let Some(last) = index.segments.last() else { return Ok(Plan::Nothing) };
+    let log_id = last.header.log_id;
+    let (LogTail { end, .. }, _) = index.replay(last.header.previous.zxid)?.skip_to_end(disk)?;
+    if to >= end.zxid {
+        return Ok(Plan::Nothing);
+    }
+    if let Some(problem) = missing_before(disk, &index, to)? {
+        return Ok(Plan::Impossible(problem));
+    }
+    let surviving = find_surviving(disk, &index, log_id, to)?;
+    Ok(Plan::Truncate(Truncation { to, log_id, sequence: end.sequence + 1, surviving }))
+}
+
+impl Truncation {
+    /// Truncates the log. No I/O may be in flight, and the whole log must be durable.
+    ///
+    /// # Errors
+    /// If a disk operation fails. The log is then either truncated or unchanged.
+    fn perform(self, disk: &mut dyn Disk, options: &Options) -> Result<UnrepairedLog, StorageError> {
+        let Self { to, log_id, sequence, surviving: Surviving { link, records } } = self;
+        let mut newer: Vec<String> = Vec::new();
+        for entry in disk.list()? {
+            newer.extend(snapshot_zxid(&entry.name).filter(|&zxid| zxid > to).map(|_| entry.name));
+        }
+        if !newer.is_empty() {
+            newer.iter().try_for_each(|name| remove_if_present(disk, name))?;
+            disk.sync_directory()?;
+        }
+        begin_segment(disk, sequence, options, log_id, link, records)?;
+        disk.sync_directory()?;
+        // Commit point: the truncation is durable.
+        for entry in disk.list()? {
+            if segment_sequence(&entry.name).is_some_and(|other| other > link.sequence && other != sequence) {
+                remove_if_present(disk, &entry.name)?;
+            }
+        }
+        disk.sync_directory()?;
+        UnrepairedLog::reread(disk, link.zxid)
+    }
+}
+
+/// Returns the reason why the state at `to` cannot be rebuilt from this directory, or `None` if it can.
+fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Option<StorageError>, StorageError> {
+    let reach = index.reaches_back_to().unwrap_or(Zxid::ZERO);
+    let mut problem = None;
+    let mut older: Vec<Zxid> = disk.list()?.iter().filter_map(|entry| snapshot_zxid(&entry.name)).collect();
+    older.retain(|zxid| (reach..=to).contains(zxid));
+    older.sort_unstable();
+    // Newest first, as in recovery.
+    for zxid in older.into_iter().rev() {
+        match check_snapshot(disk, zxid) {
+            Ok(()) => return Ok(None),
+            Err(StorageError::Disk(error)) => return Err(error.into()),
+            Err(damage) => problem = problem.or(Some(damage)),
+        }
+    }
+    if reach == Zxid::ZERO && to >= reach {
+        return Ok(None);
+    }
+    let missing = || StorageError::Missing {
+        file: segment_name(index.segments.first().map_or(0, |first| first.header.sequence)),
+        offset: 0,
+        what: format!("the log starts after {reach}, and no snapshot exists between that zxid and {to}"),
+    };
+    Ok(Some(problem.unwrap_or_else(missing)))
+}
+
+/// Verifies a snapshot by reading all of it.
+fn check_snapshot(disk: &mut dyn Disk, zxid: Zxid) -> Result<(), StorageError> {
+    let mut reader = SnapshotReader::open(disk, zxid)?;
+    let result = loop {
+        match reader.next_frame(disk) {
+            Ok(Some(_)) => {}
+            Ok(None) => break Ok(()),
+            Err(problem) => break Err(problem),
+        }
+    };
+    reader.close(disk);
+    result
+}
+
+/// The part of the log that survives a truncation.
+struct Surviving {
+    /// The frame boundary at which the log leaves the old segments.
+    link: Position,
+    /// The surviving records after `link`, if the truncation point is inside a frame.
+    records: Option<BatchBuilder>,
+}
+
+fn find_surviving(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) -> Result<Surviving, StorageError> {
+    let at = index.segments.iter().rposition(|segment| segment.header.previous.zxid <= to);
+    let Some(at) = at else { unreachable_before(index, to) };
+    let header = &index.segments[at].header;
+    if header.previous.zxid == to {
+        return Ok(Surviving { link: header.previous, records: None });
+    }
+    let name = segment_name(header.sequence);
+    let bytes = read_range(disk, &name, 0, SEGMENT_LEN_MAX as usize)?;
+    let mut link = Position { sequence: header.sequence, offset: SEGMENT_HEADER_LEN as u64, ..header.previous };
+    loop {
+        let frame = match check_frame(&bytes, link.offset as usize, log_id, link) {
+            FrameCheck::Good(frame) => frame,
+            FrameCheck::Bad { offset, what } => return Err(StorageError::damaged(name, offset, what)),
+            FrameCheck::Blank | FrameCheck::Torn { .. } => {
+                let what = format!("the log ends here, before {to}");
+                return Err(StorageError::damaged(name, link.offset, what));
+            }
+        };
+        if frame.header.zxid_last > to {
+            // If no whole frame of the segment survives, link to the previous segment instead.
+            let is_first = link.offset == SEGMENT_HEADER_LEN as u64;
+            let records = front_of(&frame, to);
+            let link = if is_first { header.previous } else { link };
+            return Ok(Surviving { link, records });
+        }
+        link = frame.after;
+    }
+}
+
+fn unreachable_before(index: &LogIndex, to: Zxid) -> ! {
+    panic!("cannot truncate after {to}: the log starts after {:?}, despite an earlier check", index.reaches_back_to())
+}
+
+/// The records up to and including `to`, or `None` if there are none.
+fn front_of(frame: &Frame<'_>, to: Zxid) -> Option<BatchBuilder> {
+    let mut front = BatchBuilder::new();
+    frame.records().take_while(|record| record.zxid <= to).for_each(|record| front.push(record.zxid, record.payload));
+    (!front.is_empty()).then_some(front)
+}

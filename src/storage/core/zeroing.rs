@@ -1,0 +1,121 @@
+//! Fills preallocated segments with zeros, which speeds up appends (measured: 125 µs instead of 170 µs for 4 KiB).
+//!
+//! Appends do not wait for it to finish. Zeros are written in slices ahead of the log's end, never over a frame that is
+//! written or in flight.
+//!
+//! Zero-filling saves about 100 µs per frame of any size (`fio-profiles`). It writes every byte twice, which costs 500
+//! µs per MiB. So with long frames it stops until the log is idle again ([`ZEROS_PAY_BELOW`]).
+//!
+//! While clients write, zero-filling of the next segment is paced by the log ([`ZEROS_AHEAD`]). At full speed it
+//! saturated the device for a third of a second, during which a sync took up to 24 ms.
+
+use super::LogCore;
+use super::background::Background;
+use super::segments::Next;
+use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
+
+/// Bytes of zeros per write. It is small because it delays a concurrent frame: with 1 MiB, pipelined writes were 15 %
+/// slower.
+pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
+
+/// The gap between the log's end and the start of zero-filling, so that new frames need not wait for it.
+const ZERO_MARGIN: u64 = 4 << 20;
+
+/// While clients write: bytes zero-filled in the next segment per byte used in the current one. The next segment is
+/// then ready well before it is needed.
+const ZEROS_AHEAD: u64 = 2;
+
+/// For frames of at least this length, zero-filling costs more time than it saves.
+const ZEROS_PAY_BELOW: usize = 256 << 10;
+
+pub(super) struct Zeroing {
+    /// Frames are short enough that zero-filling ahead of them pays off.
+    pays_off: bool,
+    /// The zeros of the last slice, kept for the next one.
+    buffer: Option<BlockBuf>,
+}
+
+impl Zeroing {
+    pub(super) fn new() -> Self {
+        Self { pays_off: true, buffer: None }
+    }
+
+    /// Returns to the initial state, but keeps the buffer.
+    pub(super) fn restarted(self) -> Self {
+        Self { buffer: self.buffer, ..Self::new() }
+    }
+
+    pub(super) fn pays_off(&self) -> bool {
+        self.pays_off
+    }
+
+    pub(super) fn record_frame(&mut self, len: usize) {
+        self.pays_off = len < ZEROS_PAY_BELOW;
+    }
+}
+
+impl LogCore {
+    /// Whether a zero-fill in flight may overlap the next frame of at most `frame_len` bytes.
+    pub(super) fn zeros_in_the_way(&self, frame_len: usize) -> bool {
+        match (self.background.in_flight(), &self.segments.current) {
+            (Some(Background::Zero { sequence, start, .. }), Some(current)) if *sequence == current.sequence => {
+                *start < self.frames.end.offset + frame_len as u64
+            }
+            _ => false,
+        }
+    }
+
+    /// Writes a slice of zeros. Returns whether an operation was started.
+    pub(super) fn do_zero(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
+        if self.room.copies_on_write() {
+            return Ok(false);
+        }
+        let end = self.frames.end;
+        let has_time = self.activity.now().is_none_or(|now| self.activity.is_idle(now));
+        let segment = match (&mut self.segments.current, &mut self.segments.next) {
+            (Some(current), _) if !current.settled => current,
+            (_, Next::Ready(next)) if !next.settled && (has_time || next.zeroed <= ZEROS_AHEAD * end.offset) => next,
+            _ => return Ok(false),
+        };
+        let used = if segment.sequence == end.sequence { end.offset + ZERO_MARGIN } else { 0 };
+        let (file, sequence, start) = (segment.file, segment.sequence, segment.zeroed.max(used));
+        if start >= segment.len {
+            segment.zeroed = segment.len;
+            let background = Background::ZeroSync { sequence };
+            self.submit_background(disk, file, Operation::Sync, background)?;
+            return Ok(true);
+        }
+        let len = ZERO_SLICE_LEN.min(segment.len - start);
+        let mut block = self.zeroing.buffer.take().unwrap_or_else(|| BlockBuf::zeroed(len as usize));
+        block.resize(len as usize);
+        let background = Background::Zero { sequence, start, end: start + len };
+        let operation = Operation::Write { offset: start, block, durable: false };
+        self.submit_background(disk, file, operation, background)?;
+        Ok(true)
+    }
+
+    pub(super) fn complete_zero(
+        &mut self,
+        sequence: u64,
+        end: u64,
+        block: Option<BlockBuf>,
+        result: Result<(), DiskError>,
+    ) {
+        self.zeroing.buffer = block;
+        let segment = self.segments.find_mut(sequence);
+        match (result, segment) {
+            (Ok(()), Some(segment)) => segment.zeroed = end,
+            (Ok(()), None) => {}
+            // A copy-on-write file system may run out of space here. The preallocation stays valid.
+            (Err(DiskError::Full { .. }), Some(segment)) => segment.settled = true,
+            (Err(DiskError::Full { .. }), None) => {}
+            (Err(error), _) => self.fail(error),
+        }
+    }
+
+    pub(super) fn complete_zero_sync(&mut self, sequence: u64) {
+        if let Some(segment) = self.segments.find_mut(sequence) {
+            segment.settled = true;
+        }
+    }
+}

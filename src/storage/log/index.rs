@@ -1,0 +1,209 @@
+//! Lists the segments of a log from their headers, without reading any frame.
+//!
+//! Segments are indexed from the newest backwards, up to the first gap. An interrupted purge can leave segments before
+//! a gap. The gap is an error only if recovery needs records from before it.
+//!
+//! Segments made obsolete by a truncation or an installed snapshot (see [`super::format`]) are skipped. They are listed
+//! in [`LogIndex::void`] for removal.
+
+use super::format::{SECTOR_LEN, SEGMENT_LEN_MAX, SegmentHeader, is_zero, segment_name, segment_sequence};
+use super::marker::{MARKER_LEN, MARKER_NAME, Marker, Markers};
+use crate::ids::Zxid;
+use crate::storage::blocking::read_range;
+use crate::storage::disk::{BLOCK_LEN, Disk, FileEntry};
+use crate::storage::error::StorageError;
+
+/// A segment in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentInfo {
+    /// Its header.
+    pub header: SegmentHeader,
+    /// Actual length of the file.
+    pub len: u64,
+}
+
+impl SegmentInfo {
+    /// Whether the file is shorter than its header says, for example after an interrupted copy.
+    pub(super) const fn is_short(&self) -> bool {
+        self.len < self.header.segment_len
+    }
+
+    pub(super) fn wrong_length(&self) -> StorageError {
+        let Self { header, len } = self;
+        let what = format!("the file has {len} bytes, its header says {}", header.segment_len);
+        StorageError::damaged(segment_name(header.sequence), *len.min(&header.segment_len), what)
+    }
+}
+
+/// The segment headers and the marker of a directory.
+#[derive(Clone, Debug)]
+pub struct LogIndex {
+    /// The log id, or `None` if no segment was ever used.
+    pub log_id: Option<u64>,
+    /// The segments in use, oldest first, without gaps.
+    pub segments: Vec<SegmentInfo>,
+    /// Why `segments` does not reach further back, if older segments exist or should exist.
+    pub below: Option<StorageError>,
+    /// Sequence number and length of each segment file after the last one in use, in order.
+    pub unopened: Vec<(u64, u64)>,
+    /// Segments made obsolete by a truncation or an installed snapshot.
+    pub void: Vec<u64>,
+    /// The contents of the marker file.
+    pub markers: Markers,
+}
+
+impl LogIndex {
+    /// Reads all segment headers and the marker.
+    ///
+    /// # Errors
+    /// If the newest segment's header is neither valid nor zero, or the disk fails.
+    pub fn read(disk: &mut dyn Disk) -> Result<Self, StorageError> {
+        Self::read_back_to(disk, Zxid(i64::MIN))
+    }
+
+    /// Like `read`, but skips the segments that are not needed for the records after `after`.
+    ///
+    /// # Errors
+    /// As for [`Self::read`].
+    pub fn read_back_to(disk: &mut dyn Disk, after: Zxid) -> Result<Self, StorageError> {
+        let entries = disk.list()?;
+        let markers = read_markers(disk, &entries)?;
+        let mut files: Vec<(u64, u64)> =
+            entries.iter().filter_map(|entry| Some((segment_sequence(&entry.name)?, entry.len))).collect();
+        files.sort_unstable_by(|a, b| b.cmp(a));
+        let mut unopened = Vec::new();
+        let mut segments: Vec<SegmentInfo> = Vec::new();
+        let mut below = None;
+        let mut void = Vec::new();
+        for (sequence, len) in files {
+            if segments.last().is_some_and(|oldest| oldest.header.previous.zxid <= after) {
+                break;
+            }
+            let name = segment_name(sequence);
+            if let Some(above) = segments.last() {
+                let expected = above.header.previous.sequence;
+                // A link skips segments only after a truncation or an installed snapshot, so the skipped ones are
+                // obsolete.
+                if sequence > expected {
+                    void.push(sequence);
+                    continue;
+                }
+                if sequence != expected {
+                    below = Some(missing_below(&above.header));
+                    break;
+                }
+            }
+            let block = read_range(disk, &name, 0, BLOCK_LEN)?;
+            if segments.is_empty() && is_zero(&block[..block.len().min(SECTOR_LEN)]) {
+                unopened.push((sequence, len));
+                continue;
+            }
+            let problem = match SegmentHeader::decode(&block) {
+                Err((offset, what)) => StorageError::damaged(&name, offset, what),
+                Ok(header) => match header_belongs(&name, sequence, len, &header, segments.last()) {
+                    Ok(()) => {
+                        segments.push(SegmentInfo { header, len });
+                        continue;
+                    }
+                    Err(problem) => problem,
+                },
+            };
+            if segments.is_empty() {
+                return Err(problem);
+            }
+            below = Some(problem);
+            break;
+        }
+        segments.reverse();
+        unopened.reverse();
+        if below.is_none() {
+            below = segments
+                .first()
+                .filter(|first| first.header.previous.sequence != 0)
+                .map(|first| missing_below(&first.header));
+        }
+        let log_id = segments.last().map(|segment| segment.header.log_id);
+        Ok(Self { log_id, segments, below, unopened, void, markers })
+    }
+
+    /// The zxid of the installed snapshot that starts this log, if any. All earlier logs are then obsolete.
+    pub fn replaced_by(&self) -> Option<Zxid> {
+        let first = &self.segments.first()?.header;
+        (first.previous.sequence == 0 && first.sequence > 1).then_some(first.previous.zxid)
+    }
+
+    /// The segments hold all records after this zxid. `None` if there are no segments.
+    pub fn reaches_back_to(&self) -> Option<Zxid> {
+        self.segments.first().map(|segment| segment.header.previous.zxid)
+    }
+}
+
+/// Checks a segment header against the file's name and length, and against the following segment.
+fn header_belongs(
+    name: &str,
+    sequence: u64,
+    len: u64,
+    header: &SegmentHeader,
+    above: Option<&SegmentInfo>,
+) -> Result<(), StorageError> {
+    use super::format::segment_field as field;
+    let foreign =
+        |offset: usize, what: String| Err(StorageError::Foreign { file: name.to_owned(), offset: offset as u64, what });
+    if header.sequence != sequence {
+        return foreign(field::SEQUENCE, format!("its header belongs to segment {}", segment_name(header.sequence)));
+    }
+    if let Some(above) = above
+        && above.header.log_id != header.log_id
+    {
+        let (found, expected) = (header.log_id, above.header.log_id);
+        return foreign(field::LOG_ID, format!("its log id is {found:016x}, the newest segment's is {expected:016x}"));
+    }
+    let lengths_fit = header.segment_len <= SEGMENT_LEN_MAX
+        && header.segment_len.is_multiple_of(BLOCK_LEN as u64)
+        && header.previous.sequence < sequence
+        && header.previous.offset <= SEGMENT_LEN_MAX;
+    if !lengths_fit {
+        return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
+    }
+    let info = SegmentInfo { header: *header, len };
+    // Whether the newest segment may be short depends on the snapshots: see `Replay::finish`.
+    if len != header.segment_len && !(above.is_none() && info.is_short()) {
+        return Err(info.wrong_length());
+    }
+    Ok(())
+}
+
+fn missing_below(header: &SegmentHeader) -> StorageError {
+    StorageError::Missing {
+        file: segment_name(header.previous.sequence),
+        offset: header.previous.offset,
+        what: format!("{} continues it after {}", segment_name(header.sequence), header.previous.zxid),
+    }
+}
+
+fn read_markers(disk: &mut dyn Disk, entries: &[FileEntry]) -> Result<Markers, StorageError> {
+    match entries.iter().find(|entry| entry.name == MARKER_NAME) {
+        // An empty file means that the server stopped after creating it and before writing to it.
+        Some(entry) if entry.len > 0 => Ok(Marker::read(&read_range(disk, MARKER_NAME, 0, MARKER_LEN)?)),
+        _ => Ok(Markers { newest: None, damaged: None }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::log::Position;
+    use crate::storage::sim_disk::SimDisk;
+
+    #[test]
+    fn a_link_behind_the_end_of_any_segment_is_not_believed() {
+        for (offset, is_good) in [(0, true), (SEGMENT_LEN_MAX, true), (SEGMENT_LEN_MAX + 1, false), (u64::MAX, false)] {
+            let previous = Position { offset, ..Position::start(7, Zxid::ZERO) };
+            let header = SegmentHeader { log_id: 7, sequence: 1, segment_len: 16 << 10, zxid_first: Zxid(1), previous };
+            let mut bytes = vec![0; 16 << 10];
+            header.encode(&mut bytes[..BLOCK_LEN]);
+            let mut disk = SimDisk::with_files([(segment_name(1), bytes)]);
+            assert_eq!(LogIndex::read(&mut disk).is_ok(), is_good, "offset {offset}");
+        }
+    }
+}

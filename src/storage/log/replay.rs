@@ -1,0 +1,377 @@
+//! Reads and validates the records after a zxid, in the order of the log.
+
+use bytes::Bytes;
+
+use super::format::{
+    FRAME_HEADER_LEN, FrameHeader, FrameLayout, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SegmentHeader, segment_field,
+    segment_name,
+};
+use super::index::{LogIndex, SegmentInfo};
+use super::scan::{FrameCheck, Record, Records, check_frame, check_frame_within};
+use super::tail::{LastSegment, LogRepairs, LogTail, ReplayEnd, classify_tail};
+use crate::ids::Zxid;
+use crate::storage::blocking::{read_full, read_range};
+use crate::storage::disk::Disk;
+use crate::storage::error::StorageError;
+
+/// How much of a segment is read at a time.
+const PIECE_LEN: usize = 1 << 20;
+/// Maximum number of piece buffers kept for reuse. Buffers longer than twice [`PIECE_LEN`] are not kept.
+const SPARE_PIECES_MAX: usize = 8;
+
+impl LogIndex {
+    /// Begins to read the records after `from`.
+    ///
+    /// # Errors
+    /// If the log does not reach back to `from`.
+    pub fn replay(&self, from: Zxid) -> Result<Replay<'_>, StorageError> {
+        let start = self.segments.iter().rposition(|segment| segment.header.previous.zxid <= from);
+        let at = match (start, self.segments.first()) {
+            (Some(start), _) => self.segments[start].header.previous,
+            (None, None) => Position { sequence: 0, offset: 0, chain: 0, zxid: from },
+            (None, Some(first)) => {
+                return Err(match &self.below {
+                    Some(damage @ (StorageError::Damaged { .. } | StorageError::Foreign { .. })) => damage.clone(),
+                    _ => missing_before(&first.header, from),
+                });
+            }
+        };
+        Ok(Replay {
+            index: self,
+            next: start.unwrap_or(0),
+            at,
+            open: None,
+            from,
+            through: None,
+            last: LastSegment::Unread,
+            spare: Vec::new(),
+        })
+    }
+
+    /// Copies the record bytes of each frame of a segment, up to `through`, into one buffer per frame.
+    pub(crate) fn frames(
+        &self,
+        disk: &mut dyn Disk,
+        info: &SegmentInfo,
+        through: Position,
+    ) -> Result<Vec<Bytes>, StorageError> {
+        let name = segment_name(info.header.sequence);
+        let bytes = read_range(disk, &name, 0, through.offset.min(info.len) as usize)?;
+        let mut at =
+            Position { sequence: info.header.sequence, offset: SEGMENT_HEADER_LEN as u64, ..info.header.previous };
+        let mut frames = Vec::new();
+        while at.offset < through.offset {
+            let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) else {
+                return Err(StorageError::damaged(name, at.offset, "a frame that was valid earlier is now invalid"));
+            };
+            let start = at.offset as usize + FRAME_HEADER_LEN;
+            frames.push(Bytes::copy_from_slice(&bytes[start..start + frame.header.records_len as usize]));
+            at = frame.after;
+        }
+        Ok(frames)
+    }
+}
+
+/// Passes the records in `(after, through]` to `take`, in order and in pieces, until it returns `false`. Later frames
+/// are not examined, so a server can read the durable part of a log that it is writing.
+///
+/// # Errors
+/// If a record is missing or the disk fails.
+pub fn read_between(
+    disk: &mut dyn Disk,
+    after: Zxid,
+    through: Zxid,
+    mut take: impl FnMut(&mut dyn Iterator<Item = Record<'_>>) -> bool,
+) -> Result<(), StorageError> {
+    let index = LogIndex::read_back_to(disk, after)?;
+    let mut replay = index.replay(after)?;
+    replay.through = Some(through);
+    while let Some(piece) = replay.next_piece(disk)? {
+        if !take(&mut piece.records().take_while(|record| record.zxid <= through)) || replay.is_through(replay.at) {
+            return Ok(());
+        }
+        replay.recycle(piece);
+    }
+    let what = format!("the log ends at {}, but is needed up to {through}", replay.at.zxid);
+    Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
+}
+
+/// The log does not reach back to the snapshot (or to the beginning, without one).
+fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
+    let before = first.previous.zxid;
+    let newest =
+        if from == Zxid::ZERO { "no snapshot exists".to_owned() } else { format!("the newest snapshot is {from}") };
+    StorageError::Missing {
+        // A log that begins after a snapshot has no segment before it.
+        file: segment_name(if first.previous.sequence == 0 { first.sequence } else { first.previous.sequence }),
+        offset: first.previous.offset,
+        what: format!(
+            "{} starts after {before}, but {newest}, so the transactions between are lost; \
+             restore a snapshot of {before} or later, or the missing segments",
+            segment_name(first.sequence)
+        ),
+    }
+}
+
+/// Reads the log segment by segment, or in smaller pieces.
+///
+/// [`Self::next_segment`] and [`Self::next_piece`] read and validate one segment or piece per call. The result owns its
+/// bytes, so another thread can decode it. After the last one, [`Self::finish`] returns the end of the log.
+#[derive(Debug)]
+pub struct Replay<'a> {
+    index: &'a LogIndex,
+    next: usize,
+    at: Position,
+    /// The next segment, if some of it was read.
+    open: Option<OpenSegment>,
+    from: Zxid,
+    /// If set, the replay stops at this record, and [`Self::finish`] must not be used.
+    through: Option<Zxid>,
+    last: LastSegment,
+    /// Buffers of recycled pieces.
+    spare: Vec<Vec<u8>>,
+}
+
+/// A segment of which some pieces were read.
+#[derive(Debug)]
+struct OpenSegment {
+    /// The position after the last validated frame.
+    at: Position,
+    /// Bytes already read from `at` on.
+    ahead: Vec<u8>,
+}
+
+/// How far [`Replay::check_frames`] got in a segment.
+struct Checked {
+    /// The position after the last valid frame.
+    at: Position,
+    /// No valid frame follows in this segment.
+    is_end: bool,
+}
+
+/// The valid records of one segment, or of a piece of it.
+#[derive(Debug)]
+pub struct ReplaySegment {
+    /// File name.
+    pub name: String,
+    /// Segment offset and length of the record bytes of each frame.
+    frames: Vec<(usize, usize)>,
+    bytes: Vec<u8>,
+    /// Where the bytes begin in the segment.
+    base: usize,
+    from: Zxid,
+}
+
+impl ReplaySegment {
+    /// The records after the replay's starting zxid, in order.
+    pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        self.frames
+            .iter()
+            .flat_map(|&(at, len)| Records::new(&self.bytes[at - self.base..at - self.base + len], at))
+            .filter(|record| record.zxid > self.from)
+    }
+
+    /// Bytes of records in it.
+    pub fn records_len(&self) -> usize {
+        self.frames.iter().map(|&(_, len)| len).sum()
+    }
+
+    /// Extends the piece to `len` bytes, or up to file offset `end`.
+    fn read_on(&mut self, disk: &mut dyn Disk, len: usize, end: u64) -> Result<(), StorageError> {
+        let (name, base, bytes) = (&self.name, self.base, &mut self.bytes);
+        let have = bytes.len();
+        let len = len.min(usize::try_from(end.saturating_sub(base as u64)).unwrap_or(usize::MAX));
+        if len <= have {
+            return Ok(());
+        }
+        bytes.resize(len, 0);
+        let file = disk.open(name)?;
+        let read = read_full(disk, file, (base + have) as u64, &mut bytes[have..]);
+        disk.close(file);
+        let found = have + read?;
+        if found < len {
+            let found = (base + found) as u64;
+            return Err(StorageError::damaged(name, found, format!("the file ends at {found} instead of {end}")));
+        }
+        Ok(())
+    }
+
+    /// Adds the piece that follows.
+    fn append(&mut self, other: Self) {
+        self.bytes.truncate(other.base - self.base);
+        self.bytes.extend_from_slice(&other.bytes);
+        self.frames.extend(other.frames);
+    }
+}
+
+impl Replay<'_> {
+    fn is_through(&self, at: Position) -> bool {
+        self.through.is_some_and(|through| at.zxid >= through)
+    }
+
+    /// How many segments are still to be read.
+    pub fn remaining(&self) -> usize {
+        self.index.segments.len() - self.next
+    }
+
+    /// Reads the next segment, or the rest of a partly read one. Returns `None` after the last.
+    ///
+    /// # Errors
+    /// [`StorageError::Damaged`] if a frame is invalid although the log is known to continue after it.
+    pub fn next_segment(&mut self, disk: &mut dyn Disk) -> Result<Option<ReplaySegment>, StorageError> {
+        let Some(mut segment) = self.next_piece(disk)? else { return Ok(None) };
+        while self.open.is_some()
+            && let Some(piece) = self.next_piece(disk)?
+        {
+            segment.append(piece);
+        }
+        Ok(Some(segment))
+    }
+
+    /// Takes back a piece so that its buffer can be reused.
+    pub fn recycle(&mut self, piece: ReplaySegment) {
+        if self.spare.len() < SPARE_PIECES_MAX && piece.bytes.capacity() <= 2 * PIECE_LEN {
+            self.spare.push(piece.bytes);
+        }
+    }
+
+    /// Reads the next piece, or returns `None` after the last. A piece has at least one frame, except that a segment's
+    /// last piece may be empty.
+    ///
+    /// # Errors
+    /// As for [`Self::next_segment`].
+    pub fn next_piece(&mut self, disk: &mut dyn Disk) -> Result<Option<ReplaySegment>, StorageError> {
+        let Some(info) = self.index.segments.get(self.next) else { return Ok(None) };
+        let header = &info.header;
+        let name = segment_name(header.sequence);
+        if header.previous != self.at {
+            return Err(StorageError::Foreign {
+                file: name,
+                offset: segment_field::ZXID_BEFORE as u64,
+                what: format!("it continues {:?}, but the log before it ends at {:?}", header.previous, self.at),
+            });
+        }
+        let link = self.index.segments.get(self.next + 1).map(|above| above.header.previous);
+        let read_len = link.map_or(info.len, |link| link.offset.min(info.len));
+        let is_first = self.open.is_none();
+        let OpenSegment { at, ahead } = self.open.take().unwrap_or_else(|| OpenSegment {
+            at: Position { sequence: header.sequence, offset: SEGMENT_HEADER_LEN as u64, ..header.previous },
+            ahead: Vec::new(),
+        });
+        let mut bytes = self.spare.pop().unwrap_or_default();
+        bytes.clear();
+        bytes.extend_from_slice(&ahead);
+        let mut piece = ReplaySegment { name, frames: Vec::new(), bytes, base: at.offset as usize, from: self.from };
+        piece.read_on(disk, PIECE_LEN, read_len)?;
+        let Checked { at, is_end } = self.check_frames(disk, &mut piece, at, read_len)?;
+        if is_first
+            && !piece.frames.is_empty()
+            && let Some(frame) = FrameHeader::decode(&piece.bytes)
+            && frame.zxid_first != header.zxid_first
+        {
+            let offset = segment_field::ZXID_FIRST as u64;
+            return Err(StorageError::damaged(
+                piece.name,
+                offset,
+                "the first record does not match the segment header",
+            ));
+        }
+        if self.is_through(at) {
+            self.at = at;
+            self.next = self.index.segments.len();
+            return Ok(Some(piece));
+        }
+        let rest = piece.bytes.get(at.offset as usize - piece.base..).unwrap_or_default();
+        if !is_end {
+            self.open = Some(OpenSegment { at, ahead: rest.to_vec() });
+            return Ok(Some(piece));
+        }
+        let has_no_frame = is_first && piece.frames.is_empty();
+        match link {
+            Some(_) if has_no_frame => {
+                return Err(StorageError::damaged(piece.name, at.offset, "segment contains no frame"));
+            }
+            Some(link) if link != at => {
+                let what = format!("the log ends here at {at:?}, but {} continues {link:?}", self.following_name());
+                return Err(StorageError::damaged(piece.name, at.offset, what));
+            }
+            Some(_) => {}
+            None => self.last = LastSegment::Used(classify_tail(disk, &piece.name, info, at, rest)?),
+        }
+        self.next += 1;
+        if has_no_frame {
+            // The header and the first frame share one write, but only single sectors are atomic. So this segment was
+            // never in use, and the log ends at the position that its header links to.
+            self.last = LastSegment::TornFirstWrite(header.sequence);
+            return Ok(None);
+        }
+        self.at = at;
+        Ok(Some(piece))
+    }
+
+    /// Validates the frames in `piece` from `at` up to file offset `read_len`, and lists them in the piece. Reads more
+    /// bytes only if the piece does not hold one whole frame.
+    fn check_frames(
+        &self,
+        disk: &mut dyn Disk,
+        piece: &mut ReplaySegment,
+        mut at: Position,
+        read_len: u64,
+    ) -> Result<Checked, StorageError> {
+        let log_id = self.index.segments[self.next].header.log_id;
+        let is_newest = self.remaining() == 1;
+        while at.offset < read_len && !self.is_through(at) {
+            let start = at.offset as usize - piece.base;
+            let wanted = FrameHeader::decode(&piece.bytes[start.min(piece.bytes.len())..])
+                .map_or(SECTOR_LEN, |header| FrameLayout::of(header.records_len as usize).len);
+            if start + wanted > piece.bytes.len() && ((piece.base + piece.bytes.len()) as u64) < read_len {
+                if !piece.frames.is_empty() {
+                    break;
+                }
+                piece.read_on(disk, start + wanted, read_len)?;
+                continue;
+            }
+            match check_frame_within(&piece.bytes, piece.base, at.offset as usize, log_id, at) {
+                FrameCheck::Good(frame) => {
+                    piece.frames.push((at.offset as usize + FRAME_HEADER_LEN, frame.header.records_len as usize));
+                    at = frame.after;
+                }
+                _ if is_newest => return Ok(Checked { at, is_end: true }),
+                FrameCheck::Bad { offset, what } => return Err(StorageError::damaged(&piece.name, offset, what)),
+                FrameCheck::Blank | FrameCheck::Torn { .. } => {
+                    let what = format!("frame is missing or torn, but the log continues in {}", self.following_name());
+                    return Err(StorageError::damaged(&piece.name, at.offset, what));
+                }
+            }
+        }
+        Ok(Checked { at, is_end: at.offset >= read_len })
+    }
+
+    fn following_name(&self) -> String {
+        self.index.segments.get(self.next + 1).map_or_else(String::new, |above| segment_name(above.header.sequence))
+    }
+
+    /// Checks the files after the last record, and returns the end of the log.
+    ///
+    /// # Errors
+    /// [`StorageError::Damaged`] or [`StorageError::Missing`] if data known to be durable is missing, or a power
+    /// failure cannot explain the state of the files.
+    ///
+    /// # Panics
+    /// If there are segments that were not read.
+    pub fn finish(self, disk: &mut dyn Disk) -> Result<(LogTail, LogRepairs), StorageError> {
+        assert!(self.remaining() == 0, "replay finished before the last segment was read");
+        ReplayEnd { index: self.index, from: self.from, at: self.at, last: self.last }.check(disk)
+    }
+
+    /// Validates the remaining segments without returning their records, then does the same as [`Self::finish`].
+    pub(in crate::storage) fn skip_to_end(
+        mut self,
+        disk: &mut dyn Disk,
+    ) -> Result<(LogTail, LogRepairs), StorageError> {
+        while self.remaining() > 0 {
+            self.next_segment(disk)?;
+        }
+        self.finish(disk)
+    }
+}

@@ -1,0 +1,276 @@
+//! Checks the end of the log: distinguishes a clean end from a torn write and from lost data.
+//!
+//! The result has two parts. [`LogTail`] describes the valid log, and [`LogRepairs`] lists the changes that the files
+//! need before the next append.
+
+use super::format::{FrameHeader, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, is_zero, segment_name};
+use super::index::{LogIndex, SegmentInfo};
+use super::marker::MARKER_NAME;
+use super::scan::{FrameCheck, Tail, check_frame, check_tail, check_unopened};
+use crate::ids::Zxid;
+use crate::storage::blocking::{read_full, read_range};
+use crate::storage::disk::Disk;
+use crate::storage::error::StorageError;
+
+/// Bytes read at a time to check that the rest of a segment is zero.
+const ZERO_CHECK_LEN: usize = 1 << 20;
+
+/// The extent of the valid log, and where it continues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogTail {
+    /// The log id, or `None` if no log was started.
+    pub log_id: Option<u64>,
+    /// The position after the last record. For an empty log only `zxid` is meaningful: it is the zxid that recovery
+    /// started from.
+    pub end: Position,
+    /// Whether appends can continue in the last segment. Otherwise they need a new one.
+    pub is_appendable: bool,
+    /// Segments in use that follow each other, oldest first: sequence and the zxid before the first record.
+    pub segments: Vec<(u64, Zxid)>,
+    /// Sequence number and length of a preallocated segment that is still all zero.
+    pub prepared: Option<(u64, u64)>,
+    /// The counter of the next marker.
+    pub marker_counter: u64,
+}
+
+/// The defects of the log's files that a crash or a restored backup can explain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogRepairs {
+    /// A torn write to discard.
+    pub torn: Option<TornWrite>,
+    /// The last zxid of the segments, if they end before the recovered snapshot because the log directory is an older
+    /// copy. [`LogTail::end`] then has the snapshot's zxid, and the log continues from there in a new segment.
+    pub behind_snapshot: Option<Zxid>,
+    /// Files to remove, because they are obsolete or their first write was torn.
+    pub obsolete: Vec<String>,
+    /// Harmless anomalies for the server to log.
+    pub notes: Vec<String>,
+}
+
+/// The unacknowledged end of a write that a power failure interrupted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TornWrite {
+    /// File name.
+    pub file: String,
+    /// The start offset.
+    pub offset: u64,
+    /// Bytes up to the last one that is not zero.
+    pub len: u64,
+}
+
+/// The state in which a replay found the newest segment.
+#[derive(Debug)]
+pub(super) enum LastSegment {
+    /// The log has no segment, or the replay has not reached the end of the newest one.
+    Unread,
+    /// It has valid frames, followed by this.
+    Used(Tail),
+    /// The segment of this sequence number has a header but no frame, because its first write was torn.
+    TornFirstWrite(u64),
+}
+
+/// The place where a replay ran out of valid frames.
+pub(super) struct ReplayEnd<'a> {
+    pub(super) index: &'a LogIndex,
+    /// The zxid that the replay started from.
+    pub(super) from: Zxid,
+    /// The position after the last valid frame.
+    pub(super) at: Position,
+    pub(super) last: LastSegment,
+}
+
+impl ReplayEnd<'_> {
+    /// Checks that the remaining files and the marker agree with a log that ends here.
+    pub(super) fn check(&self, disk: &mut dyn Disk) -> Result<(LogTail, LogRepairs), StorageError> {
+        let index = self.index;
+        let is_behind = self.is_behind_snapshot();
+        if let Some(short) = index.segments.last().filter(|last| last.is_short() && !is_behind) {
+            return Err(short.wrong_length());
+        }
+        let mut segments: Vec<_> =
+            index.segments.iter().map(|info| (info.header.sequence, info.header.previous.zxid)).collect();
+        let mut repairs = LogRepairs {
+            torn: None,
+            behind_snapshot: is_behind.then_some(self.at.zxid),
+            obsolete: index.void.iter().map(|&sequence| segment_name(sequence)).collect(),
+            notes: Vec::new(),
+        };
+        match self.last {
+            LastSegment::Unread | LastSegment::Used(Tail::Clean) => {}
+            LastSegment::Used(Tail::Torn { offset, len }) => {
+                repairs.torn = Some(TornWrite { file: segment_name(self.at.sequence), offset, len });
+            }
+            LastSegment::TornFirstWrite(sequence) => {
+                let file = segment_name(sequence);
+                segments.retain(|&(other, _)| other != sequence);
+                repairs.torn = Some(TornWrite { file: file.clone(), offset: 0, len: SEGMENT_HEADER_LEN as u64 });
+                repairs.obsolete.push(file);
+            }
+        }
+        let prepared = self.check_unopened_segments(disk, &mut repairs)?;
+        self.check_marker(&mut repairs)?;
+        let tail = LogTail {
+            log_id: index.log_id,
+            end: match index.log_id {
+                Some(log_id) if is_behind => Position::start(log_id, self.from),
+                _ => self.at,
+            },
+            is_appendable: matches!(self.last, LastSegment::Used(Tail::Clean)),
+            segments,
+            prepared,
+            marker_counter: index.markers.newest.map_or(0, |marker| marker.counter + 1),
+        };
+        Ok((tail, repairs))
+    }
+
+    /// Whether the segments end before the snapshot that the replay started from. A snapshot contains only transactions
+    /// that were durable in the log, so the log has lost records that the snapshot covers. Only the marker can reveal
+    /// lost records after the snapshot.
+    fn is_behind_snapshot(&self) -> bool {
+        self.at.zxid < self.from && !self.index.segments.is_empty()
+    }
+
+    /// Checks the segments after the last one in use. Returns the preallocated segment, if there is one.
+    fn check_unopened_segments(
+        &self,
+        disk: &mut dyn Disk,
+        repairs: &mut LogRepairs,
+    ) -> Result<Option<(u64, u64)>, StorageError> {
+        let mut prepared = None;
+        let first = match self.last {
+            LastSegment::TornFirstWrite(sequence) => sequence + 1,
+            LastSegment::Unread | LastSegment::Used(_) => self.at.sequence + 1,
+        };
+        for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
+            let name = segment_name(sequence);
+            // A backup that was copied file by file may contain later segments.
+            let is_unexpected = !self.is_behind_snapshot();
+            if is_unexpected && sequence != expected {
+                let what = format!("the later segment {name} exists");
+                return Err(StorageError::Missing { file: segment_name(expected), offset: 0, what });
+            }
+            if is_unexpected && sequence > self.at.sequence + 1 {
+                // The core prepares the next segment only when the one before it is durably in use.
+                let what = format!("no valid frame, but the later segment {name} exists");
+                return Err(StorageError::damaged(segment_name(expected - 1), 0, what));
+            }
+            if is_zero_from(disk, &name, 0, len.min(SEGMENT_LEN_MAX))? {
+                prepared = Some((sequence, len));
+                continue;
+            }
+            let bytes = read_range(disk, &name, 0, len.min(SEGMENT_LEN_MAX) as usize)?;
+            // If no segment is in use, the log id comes from the marker or the first frame. The start of the chain
+            // confirms it.
+            let log_id = self
+                .index
+                .log_id
+                .or_else(|| self.index.markers.newest.map(|marker| marker.log_id))
+                .or_else(|| FrameHeader::decode(bytes.get(SEGMENT_HEADER_LEN..)?).map(|header| header.log_id));
+            let before = match self.index.log_id {
+                Some(_) => self.at,
+                None => Position::start(log_id.unwrap_or(0), self.at.zxid),
+            };
+            match check_unopened(&bytes, sequence, log_id.unwrap_or(0), before) {
+                Err((offset, what)) => return Err(StorageError::damaged(name, offset, what)),
+                Ok(Tail::Clean) => prepared = Some((sequence, len)),
+                Ok(Tail::Torn { offset, len }) => {
+                    // This may replace an earlier torn tail, which was already discarded when this segment was opened.
+                    repairs.torn = Some(TornWrite { file: name.clone(), offset, len });
+                    repairs.obsolete.push(name);
+                }
+            }
+        }
+        Ok(prepared)
+    }
+
+    /// The log must reach as far as the marker says.
+    fn check_marker(&self, repairs: &mut LogRepairs) -> Result<(), StorageError> {
+        if let Some(damaged) = &self.index.markers.damaged {
+            if repairs.torn.is_some() {
+                // Without a valid marker, corruption cannot be distinguished from a torn tail.
+                return Err(damaged.clone());
+            }
+            repairs
+                .notes
+                .push(format!("{damaged}; the log ends cleanly, so the marker is ignored and will be rewritten"));
+        }
+        let Some(marker) = self.index.markers.newest else { return Ok(()) };
+        let through = marker.through;
+        let foreign = |what: String| Err(StorageError::Foreign { file: MARKER_NAME.to_owned(), offset: 0, what });
+        if let Some(log_id) = self.index.log_id
+            && log_id != marker.log_id
+        {
+            if self.index.replaced_by().is_some() {
+                // A crash came after the new log was created and before the old log's marker was removed.
+                repairs.obsolete.push(MARKER_NAME.to_owned());
+                return Ok(());
+            }
+            return foreign(format!("its log id is {:016x}, but the segments have {log_id:016x}", marker.log_id));
+        }
+        if self.is_behind_snapshot() && through.zxid <= self.from {
+            return Ok(());
+        }
+        let end = self.at;
+        let file = segment_name(through.sequence);
+        let known = format!("{MARKER_NAME} says that the log was durable through {}", through.zxid);
+        if through.sequence > end.sequence {
+            let there = self.index.unopened.iter().any(|&(sequence, _)| sequence == through.sequence);
+            return Err(if there {
+                StorageError::damaged(file, 0, format!("no segment header; {known}"))
+            } else {
+                StorageError::Missing { file, offset: through.offset, what: known }
+            });
+        }
+        if through.sequence == end.sequence && through.offset > end.offset {
+            return Err(StorageError::damaged(file, end.offset, format!("the log ends here; {known}")));
+        }
+        if through.sequence == end.sequence && through.offset == end.offset && through != end {
+            return foreign(format!("it points to {through:?}, but the log ends at {end:?}"));
+        }
+        Ok(())
+    }
+}
+
+/// Classifies the data after the last valid frame of the last segment. `rest` is the part that was already read.
+pub(super) fn classify_tail(
+    disk: &mut dyn Disk,
+    name: &str,
+    info: &SegmentInfo,
+    at: Position,
+    rest: &[u8],
+) -> Result<Tail, StorageError> {
+    // Common case: zeros up to the end. Check that without loading the whole segment.
+    if is_zero(rest) && is_zero_from(disk, name, at.offset + rest.len() as u64, info.len)? {
+        return Ok(Tail::Clean);
+    }
+    let mut bytes = read_range(disk, name, 0, info.len as usize)?;
+    if info.is_short() {
+        // Treat the missing part as unwritten.
+        bytes.truncate(bytes.len() / SECTOR_LEN * SECTOR_LEN);
+        bytes.resize(info.header.segment_len as usize, 0);
+        if let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) {
+            // Only the frame's zero padding is missing. The frame is still discarded with the tail.
+            return Ok(Tail::Torn { offset: info.len, len: frame.after.offset - at.offset });
+        }
+    }
+    check_tail(&bytes, at.offset as usize, info.header.log_id, at)
+        .map_err(|(offset, what)| StorageError::damaged(name, offset, what))
+}
+
+/// Whether a file holds only zeros from `offset` up to `end` or the end of the file, whichever comes first.
+fn is_zero_from(disk: &mut dyn Disk, name: &str, offset: u64, end: u64) -> Result<bool, StorageError> {
+    let file = disk.open(name)?;
+    let mut bytes = vec![0; ZERO_CHECK_LEN.min(usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX))];
+    let mut at = offset;
+    let result = loop {
+        let len = bytes.len().min(usize::try_from(end.saturating_sub(at)).unwrap_or(usize::MAX));
+        match read_full(disk, file, at, &mut bytes[..len]) {
+            Ok(0) => break Ok(true),
+            Ok(read) if !is_zero(&bytes[..read]) => break Ok(false),
+            Ok(read) => at += read as u64,
+            Err(error) => break Err(error.into()),
+        }
+    };
+    disk.close(file);
+    result
+}

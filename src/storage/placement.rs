@@ -1,0 +1,10 @@
+//! Assigns each file to the snapshot directory or the log directory.
+
+use super::apache::origin;
+use super::epochs::is_epoch_file;
+
+/// Whether a file belongs in `dataDir`: snapshots, the record of their origin, and epoch files. All other files belong
+/// in `dataLogDir`, which defaults to the same directory.
+pub fn is_beside_snapshots(name: &str) -> bool {
+    name.starts_with("snapshot.") || name.starts_with(origin::NAME) || is_epoch_file(name)
+}

@@ -1,0 +1,248 @@
+//! Builds the tree and the session table from one snapshot.
+//!
+//! One thread reads and verifies the snapshot while others decode its znodes. Two threads then build the tree
+//! ([`Loader::finish_load_by`]).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread;
+
+use super::options::{Options, Progress};
+use crate::ids::{SessionId, Zxid};
+use crate::storage::disk::Disk;
+use crate::storage::error::StorageError;
+use crate::storage::image::{ImageError, ImageRecord, ImageRecords, ListNumbers, RecordKind, decode_znodes, kind_of};
+use crate::storage::snapshot::format::field;
+use crate::storage::snapshot::{SnapshotFrame, SnapshotReader};
+use crate::tree::{Loader, Part, Tree};
+use crate::wire::txn::TxnDigest;
+
+/// Maximum number of frames that the reader is ahead of the decoders.
+const FRAMES_AHEAD_MAX: usize = 32;
+
+/// The state that the replay starts from.
+pub(super) struct Start {
+    pub(super) tree: Tree,
+    pub(super) sessions: BTreeMap<SessionId, i32>,
+    pub(super) zxid: Zxid,
+    /// The snapshot's log id, or `None` without a snapshot.
+    pub(super) log_id: Option<u64>,
+    /// The size of the snapshot file.
+    pub(super) len: u64,
+}
+
+/// Loads the snapshot in the file `name`. If `log_id` is given, the snapshot must belong to that log.
+pub(super) fn load_snapshot(
+    disk: &mut dyn Disk,
+    name: &str,
+    zxid: Zxid,
+    log_id: Option<u64>,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Start, StorageError> {
+    let len = disk.list()?.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.len);
+    let mut reader = SnapshotReader::open_named(disk, name, zxid)?;
+    let result = match (log_id, reader.log_id()) {
+        (Some(expected), Some(found)) if expected != found => Err(StorageError::Foreign {
+            file: name.to_owned(),
+            offset: field::LOG_ID as u64,
+            what: format!("its log id is {found:016x}, but the segments have {expected:016x}"),
+        }),
+        _ => load_frames(disk, &mut reader, options, &mut |read| progress(Progress::Snapshot { zxid, read, len })),
+    };
+    let log_id = reader.log_id();
+    reader.close(disk);
+    result.map(|(tree, sessions)| Start { tree, sessions, zxid, log_id, len })
+}
+
+fn load_frames(
+    disk: &mut dyn Disk,
+    reader: &mut SnapshotReader,
+    options: &Options,
+    progress: &mut dyn FnMut(u64),
+) -> Result<(Tree, BTreeMap<SessionId, i32>), StorageError> {
+    let name = reader.name().to_owned();
+    let info = reader.info();
+    let mut load = Load {
+        name: &name,
+        loader: Loader::new(options.tree),
+        sessions: BTreeMap::new(),
+        lists: Arc::default(),
+        kind: RecordKind::Sessions,
+        counts: [0; 3],
+        // The footer has not confirmed the header's count yet, so cap the reservation.
+        znodes_per_part: usize::try_from(info.znodes).unwrap_or(0).min(1 << 22) / options.threads.max(1),
+    };
+    match options.threads {
+        0 => load.decode(disk, reader, progress)?,
+        threads => load.decode_in_parallel(disk, reader, threads, progress)?,
+    }
+    if load.counts != [info.sessions, info.acls, info.znodes] {
+        return Err(StorageError::damaged(&name, 0, "the record counts do not match the header"));
+    }
+    let Load { loader, sessions, .. } = load;
+    let tree = match options.threads {
+        0 => loader.finish_load(info.zxid),
+        _ => loader.finish_load_by(info.zxid, &|one, other| {
+            thread::scope(|scope| {
+                scope.spawn(other);
+                one();
+            });
+        }),
+    };
+    let tree = tree.map_err(|error| StorageError::damaged(&name, 0, error.to_string()))?;
+    let comparable = options.tree.digest_enabled && info.digest_version == TxnDigest::VERSION as u32;
+    if comparable && tree.view().digest() != info.digest {
+        let (found, expected) = (tree.view().digest(), info.digest);
+        let what = format!("the tree's digest is {found:x}, the snapshot says {expected:x}");
+        return Err(StorageError::damaged(&name, reader.offset(), what));
+    }
+    Ok((tree, sessions))
+}
+
+/// The znodes that a thread decoded, or the offset of the failing frame and the error.
+type Decoded = Result<Part, (u64, ImageError)>;
+
+/// Decodes znode frames until the channel closes, and sends each frame back for reuse.
+fn decode_frames(
+    frames: &flume::Receiver<(SnapshotFrame, Arc<ListNumbers>)>,
+    used: &flume::Sender<SnapshotFrame>,
+    mut part: Part,
+) -> Decoded {
+    for (frame, lists) in frames {
+        decode_znodes(frame.payload(), &lists, &mut part).map_err(|problem| (frame.offset, problem))?;
+        // The reader may have stopped on corruption.
+        let _ = used.send(frame);
+    }
+    Ok(part)
+}
+
+/// A tree that is being loaded.
+struct Load<'a> {
+    name: &'a str,
+    loader: Loader,
+    sessions: BTreeMap<SessionId, i32>,
+    lists: Arc<ListNumbers>,
+    kind: RecordKind,
+    /// Sessions, lists, znodes.
+    counts: [u64; 3],
+    /// The capacity reserved for each decoder.
+    znodes_per_part: usize,
+}
+
+impl Load<'_> {
+    fn new_part(&self) -> Part {
+        let mut part = self.loader.part();
+        part.reserve(self.znodes_per_part);
+        part
+    }
+
+    fn decode(
+        &mut self,
+        disk: &mut dyn Disk,
+        reader: &mut SnapshotReader,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<(), StorageError> {
+        let mut part = self.new_part();
+        while let Some(frame) = reader.next_frame(disk)? {
+            progress(reader.offset());
+            if !self.take_small(&frame)? {
+                decode_znodes(frame.payload(), &self.lists, &mut part)
+                    .map_err(|problem| self.damaged(frame.offset, problem))?;
+            }
+            reader.recycle(frame);
+        }
+        self.insert(part)
+    }
+
+    /// If several decoders fail, reports the error at the lowest offset.
+    fn decode_in_parallel(
+        &mut self,
+        disk: &mut dyn Disk,
+        reader: &mut SnapshotReader,
+        threads: usize,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<(), StorageError> {
+        let decoded = thread::scope(|scope| {
+            let (frames_in, frames) = flume::bounded::<(SnapshotFrame, Arc<ListNumbers>)>(FRAMES_AHEAD_MAX);
+            // Bounded in practice: only frames sent through the bounded channel come back.
+            let (used_in, used) = flume::unbounded::<SnapshotFrame>();
+            let decoders: Vec<_> = (0..threads)
+                .map(|_| {
+                    let (frames, used_in, part) = (frames.clone(), used_in.clone(), self.new_part());
+                    scope.spawn(move || decode_frames(&frames, &used_in, part))
+                })
+                .collect();
+            drop((frames, used_in));
+            // The sender is dropped on every exit path, so that the decoders end.
+            let frames_in = frames_in;
+            while let Some(frame) = reader.next_frame(disk)? {
+                progress(reader.offset());
+                if self.take_small(&frame)? {
+                    continue;
+                }
+                // Sending fails if all decoders have failed. Their errors are collected below.
+                if frames_in.send((frame, Arc::clone(&self.lists))).is_err() {
+                    break;
+                }
+                used.try_iter().for_each(|frame| reader.recycle(frame));
+            }
+            drop(frames_in);
+            let ends = decoders.into_iter().map(|decoder| match decoder.join() {
+                Ok(part) => part,
+                Err(panic) => std::panic::resume_unwind(panic),
+            });
+            Ok::<Vec<Decoded>, StorageError>(ends.collect())
+        })?;
+        let mut problems = Vec::new();
+        for end in decoded {
+            match end {
+                Ok(part) => self.insert(part)?,
+                Err(problem) => problems.push(problem),
+            }
+        }
+        if let Some((offset, problem)) = problems.into_iter().min_by_key(|(offset, _)| *offset) {
+            return Err(self.damaged(offset, problem));
+        }
+        Ok(())
+    }
+
+    fn damaged(&self, offset: u64, (at, what): ImageError) -> StorageError {
+        StorageError::damaged(self.name, offset + (field::PAYLOAD + at) as u64, what)
+    }
+
+    /// Loads a frame of sessions or ACLs. Returns `false` for a frame of znodes.
+    fn take_small(&mut self, frame: &SnapshotFrame) -> Result<bool, StorageError> {
+        let error = |load: &Self, error| load.damaged(frame.offset, error);
+        let Some(kind) = kind_of(frame.payload()).map_err(|problem| error(self, problem))? else { return Ok(true) };
+        if kind < self.kind {
+            return Err(error(self, (0, "records out of order")));
+        }
+        self.kind = kind;
+        if kind == RecordKind::Znodes {
+            return Ok(false);
+        }
+        for record in ImageRecords::new(frame.payload()) {
+            match record.map_err(|problem| error(self, problem))? {
+                ImageRecord::Session { session, timeout_ms } => {
+                    self.sessions.insert(session, timeout_ms);
+                    self.counts[0] += 1;
+                }
+                ImageRecord::List { number, list } => {
+                    let id = self.loader.insert_acl(&list);
+                    Arc::make_mut(&mut self.lists).insert(number, id);
+                    self.counts[1] += 1;
+                }
+                ImageRecord::Znode { .. } => {
+                    return Err(error(self, (0, "records of several kinds in one frame")));
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn insert(&mut self, part: Part) -> Result<(), StorageError> {
+        self.counts[2] += part.len() as u64;
+        self.loader.insert_part(part).map_err(|problem| StorageError::damaged(self.name, 0, problem.to_string()))
+    }
+}

@@ -1,0 +1,239 @@
+//! Recovery: loads the newest valid snapshot, then replays the log after it.
+//!
+//! A corrupted snapshot is skipped only if the log can rebuild the state from an older snapshot or from the beginning.
+//! Otherwise recovery fails with that snapshot's error. Recovery never modifies the directory.
+//!
+//! If the log ends before the newest snapshot, its directory is an older copy (`dataLogDir` on another device, restored backups). The snapshot
+//! held only what was durable in the log, so the server continues from the snapshot. It has lost the writes that it acknowledged after the
+//! snapshot. So the history of a member is in doubt ([`Epochs::in_doubt`]): no election counts its vote until it has a leader's history, or
+//! until all voters have answered, as in an ensemble that was restored as a whole. The same holds for a snapshot without any log.
+//!
+//! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
+//! decoding, in parallel where that pays off.
+
+mod applied;
+mod history;
+mod load_snapshot;
+mod options;
+mod replay_log;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+pub(super) use self::applied::Applied;
+use self::history::read_history;
+use self::load_snapshot::{Start, load_snapshot};
+pub use self::options::{Options, Progress};
+use self::replay_log::replay_log;
+use super::core::LogCore;
+use super::disk::Disk;
+use super::epochs::{self, Epochs};
+use super::error::StorageError;
+use super::log::{LogIndex, Position};
+use super::snapshot::SnapshotReader;
+use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
+use super::unrepaired::{SnapshotRepairs, UnrepairedLog};
+use crate::ids::{SessionId, Zxid};
+use crate::tree::Tree;
+
+/// The result of recovery.
+pub struct Recovered {
+    /// The newest state.
+    pub tree: Tree,
+    /// The sessions of that state and their timeouts in ms.
+    pub sessions: BTreeMap<SessionId, i32>,
+    /// The log and its pending repairs, for [`LogCore::open`].
+    pub log: UnrepairedLog,
+    /// The snapshot that recovery started from.
+    pub snapshot: Option<Zxid>,
+    /// The size of its file; 0 if there was none.
+    pub snapshot_len: u64,
+    /// Newer snapshots that were damaged and whose contents came from the log instead.
+    pub passed_over: Vec<StorageError>,
+    /// Transactions applied from the log.
+    pub transactions: u64,
+    /// The number of transactions after which the tree digest differed from the logged one, and the first such zxid.
+    /// Apache also only counts them (`digest_mismatches_count`).
+    pub digest_mismatches: (u64, Option<Zxid>),
+    /// The saved epochs. Without epoch files, or on a standalone server, both are the epoch of the last zxid.
+    pub epochs: Epochs,
+    /// The most recent records of the log, oldest first, up to the limits in the options.
+    pub history: Vec<(Zxid, Bytes)>,
+}
+
+/// Recovers the state from the directory without modifying it.
+///
+/// `progress` is called periodically on the calling thread, and may read a clock.
+///
+/// # Errors
+/// If acknowledged data would be missing. The error names the file, the offset and the problem.
+pub fn recover(
+    disk: &mut dyn Disk,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Recovered, StorageError> {
+    let index = LogIndex::read(disk)?;
+    let Candidates { snapshots, installed, void } = candidates(disk, &index)?;
+    let newest = snapshots.first().map(|(zxid, _)| *zxid);
+    let Chosen { start, mut passed_over, damaged } = load_newest_valid(disk, &index, &snapshots, options, progress)?;
+    let (snapshot, snapshot_len) = (start.log_id.is_some().then_some(start.zxid), start.len);
+    let mut applied = Applied::new(start.tree, start.sessions);
+    let (mut tail, repairs) = replay_log(disk, &index, start.zxid, options, &mut applied, progress)?;
+    if let Some(newest) = newest
+        && tail.end.zxid < newest
+    {
+        // The log ends before a snapshot that could not be read.
+        return Err(passed_over.swap_remove(0));
+    }
+    let mut has_lost_log = false;
+    if let (None, Some(log_id)) = (tail.log_id, start.log_id) {
+        // A snapshot without a log, for example restored by an operator. Continue its log from there.
+        tail.log_id = Some(log_id);
+        tail.end = Position::start(log_id, start.zxid);
+        has_lost_log = true;
+    }
+    let history = read_history(disk, &index, &tail, options)?;
+    let (epochs, unsaved_epochs) = if options.is_member {
+        let mut found = epochs::read(disk, tail.end.zxid)?;
+        if repairs.behind_snapshot.is_some() || has_lost_log {
+            (found.epochs.in_doubt, found.is_unsaved) = (true, true);
+        }
+        (found.epochs, found.is_unsaved.then_some(found.epochs))
+    } else {
+        (Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() }, None)
+    };
+    let snapshots = SnapshotRepairs { installed, damaged, obsolete: void };
+    let Applied { tree, sessions, transactions, digest_mismatches, .. } = applied;
+    Ok(Recovered {
+        tree,
+        sessions,
+        log: UnrepairedLog { tail, repairs, snapshots, unsaved_epochs },
+        snapshot,
+        snapshot_len,
+        passed_over,
+        transactions,
+        digest_mismatches,
+        epochs,
+        history,
+    })
+}
+
+/// Loads one snapshot without the log. Returns the tree, and the sessions with their timeouts in ms.
+///
+/// # Errors
+/// If the snapshot is incomplete or corrupted.
+pub fn load(
+    disk: &mut dyn Disk,
+    zxid: Zxid,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<(Tree, BTreeMap<SessionId, i32>), StorageError> {
+    let is_there = |name: &String| disk.list().is_ok_and(|entries| entries.iter().any(|entry| entry.name == *name));
+    // After a crash, an installed snapshot may still have its temporary name.
+    let name = Some(installed_name(zxid)).filter(is_there).unwrap_or_else(|| snapshot_name(zxid));
+    let Start { tree, sessions, .. } = load_snapshot(disk, &name, zxid, None, options, progress)?;
+    Ok((tree, sessions))
+}
+
+/// Releases the directory, recovers it and reopens it. Use it to get the state after a truncation
+/// ([`super::core::Report::Truncated`]). Space accounting restarts from zero.
+///
+/// # Errors
+/// As for [`recover`] and [`LogCore::open`]. No log core owns the directory afterwards.
+pub fn reload(
+    core: LogCore,
+    disk: &mut dyn Disk,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<(LogCore, Recovered), StorageError> {
+    let (how, log_id) = (core.options().clone(), core.log_id());
+    core.release(disk)?;
+    let recovered = recover(disk, options, progress)?;
+    let core = LogCore::open(disk, how, &recovered.log, log_id)?;
+    Ok((core, recovered))
+}
+
+/// The snapshots that recovery may start from.
+struct Candidates {
+    /// Newest first, with their file names.
+    snapshots: Vec<(Zxid, String)>,
+    /// The candidate that was installed but still has its temporary name, if any.
+    installed: Option<Zxid>,
+    /// Obsolete snapshots of a replaced log.
+    void: Vec<String>,
+}
+
+fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, StorageError> {
+    let mut found = Candidates { snapshots: Vec::new(), installed: None, void: Vec::new() };
+    let names: Vec<String> = disk.list()?.into_iter().map(|entry| entry.name).collect();
+    let own = index.replaced_by().and(index.log_id);
+    for name in &names {
+        if let (Some(zxid), Some(own)) = (installed_zxid(name), own)
+            && SnapshotReader::log_of(disk, name, zxid)? == Some(own)
+        {
+            found.snapshots.push((zxid, name.clone()));
+            found.installed = Some(zxid);
+        }
+    }
+    for name in names {
+        let Some(zxid) = snapshot_zxid(&name) else { continue };
+        // A snapshot with an unreadable header counts as part of this log, so that its corruption is reported.
+        let is_void = match own {
+            Some(own) => SnapshotReader::log_of(disk, &name, zxid)?.is_some_and(|log_id| log_id != own),
+            None => false,
+        };
+        if is_void {
+            found.void.push(name);
+        } else {
+            found.snapshots.push((zxid, name));
+        }
+    }
+    found.snapshots.sort_by(|(a, _), (b, _)| b.cmp(a));
+    Ok(found)
+}
+
+/// The state that the replay starts from, and the newer snapshots that were corrupted.
+struct Chosen {
+    start: Start,
+    /// Their errors, newest first.
+    passed_over: Vec<StorageError>,
+    /// Their zxids.
+    damaged: Vec<Zxid>,
+}
+
+/// Loads the first valid one of `snapshots`. Without one, starts from the empty tree if the log is complete.
+fn load_newest_valid(
+    disk: &mut dyn Disk,
+    index: &LogIndex,
+    snapshots: &[(Zxid, String)],
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Chosen, StorageError> {
+    let mut passed_over = Vec::new();
+    let mut damaged = Vec::new();
+    for (zxid, name) in snapshots {
+        // An older snapshot is useless if the log does not reach back to it. Report the newer snapshot's corruption
+        // instead.
+        if !passed_over.is_empty() && index.replay(*zxid).is_err() {
+            break;
+        }
+        match load_snapshot(disk, name, *zxid, index.log_id, options, progress) {
+            Ok(start) => return Ok(Chosen { start, passed_over, damaged }),
+            Err(StorageError::Disk(error)) => return Err(error.into()),
+            Err(damage) => {
+                passed_over.push(damage);
+                damaged.push(*zxid);
+            }
+        }
+    }
+    let whole = index.reaches_back_to().is_none_or(|zxid| zxid == Zxid::ZERO);
+    if let Some(damage) = passed_over.first().filter(|_| !whole) {
+        return Err(damage.clone());
+    }
+    let start =
+        Start { tree: Tree::new(options.tree), sessions: BTreeMap::new(), zxid: Zxid::ZERO, log_id: None, len: 0 };
+    Ok(Chosen { start, passed_over, damaged })
+}

@@ -1,0 +1,54 @@
+//! Options and progress updates of recovery.
+
+use crate::ids::Zxid;
+use crate::tree;
+
+/// Recovery options.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Options of the recovered tree.
+    pub tree: tree::Options,
+    /// Number of extra decoding threads. With 0, the calling thread does all the work.
+    pub threads: usize,
+    /// Whether the server is an ensemble member. Only then are the epoch files read.
+    pub is_member: bool,
+    /// Maximum number of recent records to return as history.
+    pub history_records_max: usize,
+    /// Maximum total payload of those records, in bytes.
+    pub history_bytes_max: usize,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            tree: tree::Options::default(),
+            threads: 1,
+            is_member: false,
+            history_records_max: 0,
+            history_bytes_max: 0,
+        }
+    }
+}
+
+/// A progress update from recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// Reading the snapshot of this version.
+    Snapshot {
+        /// The snapshot's zxid.
+        zxid: Zxid,
+        /// Bytes read.
+        read: u64,
+        /// Total bytes.
+        len: u64,
+    },
+    /// Applying the log.
+    Log {
+        /// The last transaction applied.
+        zxid: Zxid,
+        /// Transactions applied.
+        transactions: u64,
+        /// Segments that are not yet read to their end.
+        segments_left: usize,
+    },
+}

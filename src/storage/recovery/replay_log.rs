@@ -1,0 +1,71 @@
+//! Applies the log to a loaded state. A second thread reads and verifies the log ahead of the thread that applies it.
+
+use std::thread;
+
+use super::applied::Applied;
+use super::options::{Options, Progress};
+use crate::ids::Zxid;
+use crate::storage::disk::Disk;
+use crate::storage::error::StorageError;
+use crate::storage::log::{LogIndex, LogRepairs, LogTail, ReplaySegment};
+
+/// Maximum number of pieces that the reader is ahead.
+const PIECES_AHEAD_MAX: usize = 4;
+
+/// Applies all records after `from`, and returns the end of the log.
+pub(super) fn replay_log(
+    disk: &mut dyn Disk,
+    index: &LogIndex,
+    from: Zxid,
+    options: &Options,
+    applied: &mut Applied,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<(LogTail, LogRepairs), StorageError> {
+    let mut replay = index.replay(from)?;
+    let mut apply = |piece: &ReplaySegment, segments_left: usize| {
+        applied.segment(piece)?;
+        let zxid = applied.tree.view().zxid();
+        progress(Progress::Log { zxid, transactions: applied.transactions, segments_left });
+        Ok::<(), StorageError>(())
+    };
+    if options.threads == 0 {
+        while let Some(piece) = replay.next_piece(disk)? {
+            apply(&piece, replay.remaining())?;
+            replay.recycle(piece);
+        }
+        return replay.finish(disk);
+    }
+    thread::scope(|scope| {
+        let (pieces_in, pieces) = flume::bounded::<(ReplaySegment, usize)>(PIECES_AHEAD_MAX);
+        // Bounded in practice: only pieces sent through the bounded channel come back.
+        let (used_in, used) = flume::unbounded::<ReplaySegment>();
+        let reading = scope.spawn(move || {
+            while let Some(piece) = replay.next_piece(disk)? {
+                if pieces_in.send((piece, replay.remaining())).is_err() {
+                    // The applying thread failed on a record and reports the error.
+                    return Ok(None);
+                }
+                used.try_iter().for_each(|piece| replay.recycle(piece));
+            }
+            drop(pieces_in);
+            replay.finish(disk).map(Some)
+        });
+        let mut result = Ok(());
+        for (piece, left) in &pieces {
+            result = apply(&piece, left);
+            if result.is_err() {
+                break;
+            }
+            // The reader may have stopped on corruption.
+            let _ = used_in.send(piece);
+        }
+        drop(pieces);
+        let tail = match reading.join() {
+            Ok(tail) => tail,
+            Err(panic) => std::panic::resume_unwind(panic),
+        };
+        // Report an apply error first, because any read-ahead error is later in the log.
+        result?;
+        Ok(tail?.expect("the whole log was read, or one of the two sides failed"))
+    })
+}

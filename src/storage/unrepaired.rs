@@ -1,0 +1,45 @@
+//! The result of reading a data directory: a valid log, and every repair that must precede the next write.
+
+use super::disk::Disk;
+use super::epochs::Epochs;
+use super::error::StorageError;
+use super::log::{LogIndex, LogRepairs, LogTail};
+use crate::ids::Zxid;
+
+/// A log that was read but not yet repaired. [`super::LogCore::open`] performs the repairs.
+///
+/// The log alone does not reveal all of them, so other modules get this value only from [`super::recovery::recover`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnrepairedLog {
+    /// The valid log.
+    pub tail: LogTail,
+    /// The repairs of the segments and the marker.
+    pub repairs: LogRepairs,
+    pub(super) snapshots: SnapshotRepairs,
+    /// Epochs that must be saved, because the files are missing, corrupted or out of date.
+    pub(super) unsaved_epochs: Option<Epochs>,
+}
+
+/// The snapshot files that need a new name or must be removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SnapshotRepairs {
+    /// The installed snapshot that starts the log, if it still has its temporary name.
+    pub(super) installed: Option<Zxid>,
+    /// Corrupted snapshots that recovery did not need.
+    pub(super) damaged: Vec<Zxid>,
+    /// Snapshots of a replaced log.
+    pub(super) obsolete: Vec<String>,
+}
+
+impl UnrepairedLog {
+    /// Reads the log after `from`, for a core that has just changed it. The core repairs snapshots and epochs when it is
+    /// opened, so the result lists no such repairs.
+    pub(super) fn reread(disk: &mut dyn Disk, from: Zxid) -> Result<Self, StorageError> {
+        let (tail, repairs) = LogIndex::read(disk)?.replay(from)?.skip_to_end(disk)?;
+        Ok(Self { tail, repairs, snapshots: SnapshotRepairs::default(), unsaved_epochs: None })
+    }
+
+    pub(super) fn is_obsolete(&self, name: &str) -> bool {
+        self.repairs.obsolete.iter().chain(&self.snapshots.obsolete).any(|obsolete| obsolete == name)
+    }
+}
