@@ -19,7 +19,10 @@
 //! connections with one outstanding read. Each shard has half the work per turn and sleeps twice as often, and sleeping
 //! is expensive in glommio.
 
+use std::path::Path;
+
 use super::error::{ConfigError, ErrorKind};
+use super::settings::{Settings, canonical};
 
 /// Maximum number of shards. Each pair of cores has its own queue, so the number of queues grows with the shards.
 pub const SHARDS_MAX: usize = 256;
@@ -33,6 +36,22 @@ pub const SPIN_US_DEFAULT: u32 = 50;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
 pub const SPIN_US_MAX: u32 = 10_000;
+
+/// The machine properties that determine the core layout.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    /// The cores this process may run on, ascending, at least one.
+    pub cores: Vec<usize>,
+    /// Returns the core that handles the interrupts of a folder's disk, if there is exactly one.
+    pub core_of_disk: fn(&Path) -> Option<usize>,
+}
+
+impl Machine {
+    /// A machine with these cores and no disk interrupt affinity.
+    pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
+        Self { cores: cores.into(), core_of_disk: |_| None }
+    }
+}
 
 /// Where the threads run. Numbers are the kernel's, as in `taskset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,25 +68,55 @@ pub struct Cores {
 
 /// The values of the `zoo.*` keys; `None` if not set.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CoreSettings {
-    pub(super) shards: Option<usize>,
-    pub(super) shard_cores: Option<Vec<usize>>,
-    pub(super) replica: Option<usize>,
-    pub(super) log: Option<usize>,
-    pub(super) spin_us: Option<u32>,
+struct CoreSettings {
+    shards: Option<usize>,
+    shard_cores: Option<Vec<usize>>,
+    replica: Option<usize>,
+    log: Option<usize>,
+    spin_us: Option<u32>,
 }
 
 impl Cores {
+    pub(super) fn read(settings: &mut Settings, machine: &Machine, log_folder: &Path) -> Result<Self, ConfigError> {
+        let within = |settings: &mut Settings, key: &'static str, least: usize, most: usize, advice: &str| {
+            let Some(number) = settings.int(key, advice)? else { return Ok(None) };
+            match usize::try_from(number).ok().filter(|number| (least..=most).contains(number)) {
+                Some(number) => Ok(Some(number)),
+                None => {
+                    let setting = settings.text(key).expect("it was just read");
+                    Err(setting.refuse(format!("{number} is not between {least} and {most}"), advice))
+                }
+            }
+        };
+        let core = "use a core number, as in taskset";
+        let core_settings = CoreSettings {
+            shards: within(settings, "zoo.shards", 1, SHARDS_MAX, "use a number of shards")?,
+            shard_cores: match settings.text("zoo.shard.cores") {
+                None => None,
+                Some(setting) => Some(parse_list(&setting.value).ok_or_else(|| {
+                    setting.refuse(format!("\"{}\" is not a list of cores", setting.value), "write it as 2-7,9")
+                })?),
+            },
+            replica: within(settings, "zoo.replica.core", 0, 4095, core)?,
+            log: within(settings, "zoo.log.core", 0, 4095, core)?,
+            spin_us: within(settings, "zoo.spin", 0, SPIN_US_MAX as usize, "use microseconds; 0 disables spinning")?
+                .map(|spin| u32::try_from(spin).expect("checked against SPIN_US_MAX")),
+        };
+        Self::lay_out(&machine.cores, (machine.core_of_disk)(log_folder), &core_settings).map_err(|error| {
+            let place = settings
+                .iter()
+                .find(|(key, _)| error.key.as_deref().map(canonical) == Some(*key))
+                .map(|(_, setting)| setting.place.clone());
+            error.at(place)
+        })
+    }
+
     /// Assigns threads to the `available` cores, which must be in ascending order. `disk` is the core that handles the
     /// interrupts of the log's disk, if there is exactly one.
     ///
     /// # Panics
     /// If `available` is empty.
-    pub(super) fn lay_out(
-        available: &[usize],
-        disk: Option<usize>,
-        settings: &CoreSettings,
-    ) -> Result<Self, ConfigError> {
+    fn lay_out(available: &[usize], disk: Option<usize>, settings: &CoreSettings) -> Result<Self, ConfigError> {
         assert!(!available.is_empty(), "no core to run on");
         // The disk's core comes first. The others keep their order.
         let disk = disk.filter(|core| available.contains(core));

@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::error::{ConfigError, ErrorKind, Place};
+use super::error::{ConfigError, ErrorKind, Location};
 use crate::storage::log::segment_sequence;
 use crate::storage::snapshot::format::{installed_zxid, snapshot_zxid};
 
@@ -49,7 +49,7 @@ pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
                 format!("cannot be read: {error}"),
                 "let the server's user read it",
             )
-            .at(Some(Place::File(path))));
+            .at(Some(Location::File(path))));
         }
     };
     let line = text.lines().next().unwrap_or_default().trim();
@@ -59,7 +59,7 @@ pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
             format!("\"{line}\" is not a server id"),
             "the file must contain only the N of this server's server.N line",
         )
-        .at(Some(Place::File(path)))
+        .at(Some(Location::File(path)))
     })
 }
 
@@ -75,7 +75,7 @@ pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result
                 "is not a folder, and is not created because zookeeper.datadir.autocreate=false",
                 "mount or create it, or set another dataDir",
             )
-            .at(Some(Place::File(dir.to_owned()))));
+            .at(Some(Location::File(dir.to_owned()))));
         }
     }
     for dir in [&data, &log] {
@@ -85,7 +85,7 @@ pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result
                 format!("cannot be created: {error}"),
                 "let the server's user write there, or set another dataDir",
             )
-            .at(Some(Place::File(dir.clone())))
+            .at(Some(Location::File(dir.clone())))
         })?;
     }
     Ok((data, log))
@@ -102,7 +102,7 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
         Err(error) => {
             let problem = format!("cannot be removed: {error}");
             Err(ConfigError::new(ErrorKind::DataFolder, problem, "let the server's user remove it")
-                .at(Some(Place::File(marker))))
+                .at(Some(Location::File(marker))))
         }
     }
 }
@@ -132,7 +132,7 @@ pub fn check_voter(
             marker.display()
         ),
     )
-    .at(Some(Place::File(folder(data_dir)))))
+    .at(Some(Location::File(folder(data_dir)))))
 }
 
 /// Checks that the log still exists, if there ever was one. An unmounted `dataLogDir` looks like an empty folder. A
@@ -173,7 +173,7 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
             data_dir.join(INITIALIZE).display()
         ),
     )
-    .at(Some(Place::File(folder(data_log_dir)))))
+    .at(Some(Location::File(folder(data_log_dir)))))
 }
 
 /// Creates the marker for [`check_log`] next to the snapshots. Call this after the log is created, so that the marker

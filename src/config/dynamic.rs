@@ -33,11 +33,32 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use super::error::Place;
-use super::{ConfigFiles, properties};
+use super::error::Location;
+use super::properties;
 use crate::ids::ServerId;
 use crate::quorum::{Member, Membership};
 use crate::server::options::ConfigStore;
+
+/// Where reconfigurations save the membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigFiles {
+    /// In `dataDir`, because there is no zoo.cfg or the command line lists members.
+    None,
+    /// In this zoo.cfg until the first change, then in a dynamic file.
+    Static(PathBuf),
+    /// In the dynamic file that this zoo.cfg points to.
+    Dynamic(PathBuf),
+}
+
+impl ConfigFiles {
+    /// The zoo.cfg that a reconfiguration may rewrite.
+    fn path(&self) -> Option<&Path> {
+        match self {
+            Self::None => None,
+            Self::Static(file) | Self::Dynamic(file) => Some(file),
+        }
+    }
+}
 
 /// Starts the comment with this server's own line, if the configuration does not contain it.
 const NOT_A_MEMBER: &str = "# not a member: ";
@@ -243,7 +264,7 @@ fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>) -> Result<
         client: own.is_some_and(|own| own.client.is_some()),
         secure_client: own.is_some_and(|own| own.secure_client.is_some()),
     };
-    let place = Place::File(static_file.to_owned());
+    let place = Location::File(static_file.to_owned());
     let bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
     let dynamic = fs::canonicalize(dynamic).map_err(|error| format!("{}: {error}", dynamic.display()))?;
     let edited = edit_static(&bytes, &dynamic, erase).map_err(|error| format!("{place}: {error}"))?;

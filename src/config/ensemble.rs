@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::error::{ConfigError, ErrorKind, Place};
+use super::error::{ConfigError, ErrorKind, Location};
 use crate::ids::ServerId;
 use crate::quorum::{MEMBERS_MAX, Member, Membership, QuorumError, QuorumErrorKind, Quorums};
 
@@ -15,7 +15,16 @@ use crate::quorum::{MEMBERS_MAX, Member, Membership, QuorumError, QuorumErrorKin
 pub(super) struct MemberLine {
     pub(super) key: String,
     pub(super) value: String,
-    pub(super) place: Place,
+    pub(super) place: Location,
+}
+
+/// Whether a line describes the ensemble. `server.principal` and `server.realm` are Kerberos settings.
+pub(super) fn is_member_key(key: &str) -> bool {
+    let key = key.trim();
+    (key.starts_with("server.") && key != "server.principal" && key != "server.realm")
+        || key.starts_with("group")
+        || key.starts_with("weight")
+        || key == "version"
 }
 
 /// Converts a membership error. The result has no location yet.
@@ -124,7 +133,7 @@ mod tests {
                 Some(MemberLine {
                     key: key.to_owned(),
                     value: value.to_owned(),
-                    place: Place::Line { file: "zoo.cfg".into(), line: index + 1 },
+                    place: Location::Line { file: "zoo.cfg".into(), line: index + 1 },
                 })
             })
             .collect();

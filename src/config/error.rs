@@ -7,7 +7,7 @@ use thiserror::Error;
 
 /// Where a setting was made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// A line of a file.
     Line {
         /// The file as it was named.
@@ -25,7 +25,7 @@ pub enum Place {
     ClientEnvironment,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line { file, line } => write!(f, "{}:{line}", file.display()),
@@ -64,7 +64,7 @@ pub struct ConfigError {
     /// The error category.
     pub kind: ErrorKind,
     /// The location, if there is one. For example, a missing key has none if there is no file.
-    pub place: Option<Place>,
+    pub place: Option<Location>,
     /// The key at fault, as it was written.
     pub key: Option<String>,
     /// What is wrong.
@@ -79,7 +79,7 @@ impl ConfigError {
         Self { kind, place: None, key: None, problem: problem.into(), advice: advice.into() }
     }
 
-    pub(super) fn at(mut self, place: Option<Place>) -> Self {
+    pub(super) fn at(mut self, place: Option<Location>) -> Self {
         self.place = place;
         self
     }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::dynamic::DynamicFiles;
-use super::*;
+use super::{Config, Listen, PurgeWhen, QuorumConfig, folder};
 use crate::admin::status::{About as Told, ConfStatus, EnvironmentStatus, MemberStatus};
 use crate::ids::ServerId;
-use crate::quorum::ChangeRules;
+use crate::quorum::{ChangeRules, PeerType};
 use crate::time::Instant;
 use crate::zab::HistoryOptions;
 use crate::{pipeline, replica, server, storage, tree};
@@ -54,7 +54,49 @@ impl Config {
     /// Builds the options of a standalone server or an ensemble member. The folders are those that [`prepare`] created.
     pub fn server_options(&self, start: &Start) -> server::options::Options {
         let [hash_seed, log_id, seed] = start.random;
-        let auth = pipeline::auth::Options {
+        let tls = self.security.tls.as_ref();
+        let pipeline = self.pipeline_options();
+        let tree = tree::Options { hash_seed, digest_enabled: self.tree.digest_enabled, owners: pipeline.owners() };
+        let record_len_max = RECORD_LEN_MIN.max((self.client.request_len_max as usize).saturating_mul(2));
+        let replica = replica::Options {
+            shards: self.cores.shards.len(),
+            snapshot_txns_max: u64::from(self.storage.snap_count),
+            snapshot_bytes_max: self.storage.snap_log_bytes.unwrap_or(0),
+            container_check_interval_ms: u64::from(self.tree.container_check_interval_ms),
+            containers_per_minute_max: self.tree.container_removals_per_minute,
+            seed,
+        };
+        server::options::Options {
+            listen: self.client.listen.map(|listen| address(listen, start.has_ipv6)),
+            secure_listen: tls.and_then(|tls| tls.listen).map(|listen| address(listen, start.has_ipv6)),
+            listen_backlog: self.client.listen_backlog.unwrap_or(LISTEN_BACKLOG_DEFAULT),
+            snapshot_folder: folder(&self.storage.data_dir),
+            log_folder: folder(&self.storage.data_log_dir),
+            log_id,
+            recovery_threads: self.cores.shards.len().clamp(1, 8),
+            server_id: self.quorum.as_ref().map_or(STANDALONE_SESSION_SERVER_ID, |quorum| ServerId(quorum.my_id)),
+            session_keys: self.session.secret_passwords,
+            cores: server::options::Cores {
+                shards: self.cores.shards.iter().copied().map(Some).collect(),
+                replica: Some(self.cores.replica),
+                log: Some(self.cores.log),
+                spin: Duration::from_micros(u64::from(self.cores.spin_us)),
+            },
+            connections_per_address_max: self.client.cnxns_per_address_max.unwrap_or(0),
+            connections_max: self.client.cnxns_max.unwrap_or(0),
+            shard: self.shard_options(start, hash_seed),
+            pipeline,
+            replica,
+            storage: self.log_options(record_len_max).checked(),
+            sync_warning: Duration::from_millis(self.storage.sync_warning_ms),
+            tree,
+            ensemble: self.quorum.as_ref().map(|quorum| quorum.options(self, record_len_max)),
+            fault: None,
+        }
+    }
+
+    fn auth_options(&self) -> pipeline::auth::Options {
+        pipeline::auth::Options {
             skip_acl: self.access.skip_acl,
             digest_enabled: self.access.digest_enabled,
             digest_algorithm: self.access.digest_algorithm,
@@ -65,10 +107,12 @@ impl Config {
             x509: self.security.x509_scheme,
             x509_super_user: self.security.x509_super_user.clone(),
             ensemble: self.security.ensemble_scheme.clone(),
-        };
-        let tls = self.security.tls.as_ref();
-        let pipeline = pipeline::Options {
-            auth: auth.clone(),
+        }
+    }
+
+    fn pipeline_options(&self) -> pipeline::Options {
+        pipeline::Options {
+            auth: self.auth_options(),
             extended_types: self.tree.extended_types,
             emulate_353: self.tree.emulate_353,
             enforce_quota: self.tree.enforce_quota,
@@ -84,11 +128,11 @@ impl Config {
                 .map_or(0, |interval| i64::try_from(interval).unwrap_or(i64::MAX)),
             ending_step: pipeline::Options::default().ending_step,
             epoch_txns_max: pipeline::Options::default().epoch_txns_max,
-        };
-        let tree = tree::Options { hash_seed, digest_enabled: self.tree.digest_enabled, owners: pipeline.owners() };
-        let request_len_max = self.client.request_len_max as usize;
-        let record_len_max = RECORD_LEN_MIN.max(request_len_max.saturating_mul(2));
-        let storage = storage::core::Options {
+        }
+    }
+
+    fn log_options(&self, record_len_max: usize) -> storage::core::Options {
+        storage::core::Options {
             segment_len: self.storage.segment_bytes,
             record_len_max,
             force_sync: self.storage.force_sync,
@@ -97,72 +141,41 @@ impl Config {
                 PurgeWhen::AfterSnapshot | PurgeWhen::EveryMs(_) => self.storage.autopurge.retain as usize,
             },
             short_segments: None,
-        };
-        let replica = replica::Options {
-            shards: self.cores.shards.len(),
-            snapshot_txns_max: u64::from(self.storage.snap_count),
-            snapshot_bytes_max: self.storage.snap_log_bytes.unwrap_or(0),
-            container_check_interval_ms: u64::from(self.tree.container_check_interval_ms),
-            containers_per_minute_max: self.tree.container_removals_per_minute,
-            seed,
-        };
-        let (snapshot_folder, log_folder) = (folder(&self.storage.data_dir), folder(&self.storage.data_log_dir));
+        }
+    }
+
+    fn shard_options(&self, start: &Start, hash_seed: u64) -> server::options::ShardOptions {
         let about = server::options::About {
             told: Told { conf: self.conf_status(), environment: start.environment.clone() },
             client_port: self.client.listen.map_or(0, |listen| listen.port),
-            data_folder: snapshot_folder.clone(),
-            log_folder: log_folder.clone(),
+            data_folder: folder(&self.storage.data_dir),
+            log_folder: folder(&self.storage.data_log_dir),
             started: start.now,
         };
-        server::options::Options {
-            listen: self.client.listen.map(|listen| address(listen, start.has_ipv6)),
-            secure_listen: tls.and_then(|tls| tls.listen).map(|listen| address(listen, start.has_ipv6)),
-            listen_backlog: self.client.listen_backlog.unwrap_or(LISTEN_BACKLOG_DEFAULT),
-            snapshot_folder,
-            log_folder,
-            log_id,
-            recovery_threads: self.cores.shards.len().clamp(1, 8),
-            server_id: self.quorum.as_ref().map_or(STANDALONE_SESSION_SERVER_ID, |quorum| ServerId(quorum.my_id)),
-            session_keys: self.session.secret_passwords,
-            cores: server::options::Cores {
-                shards: self.cores.shards.iter().copied().map(Some).collect(),
-                replica: Some(self.cores.replica),
-                log: Some(self.cores.log),
-                spin: Duration::from_micros(u64::from(self.cores.spin_us)),
-            },
-            connections_per_address_max: self.client.cnxns_per_address_max.unwrap_or(0),
-            connections_max: self.client.cnxns_max.unwrap_or(0),
-            shard: server::options::ShardOptions {
-                frame_bytes_max: request_len_max,
-                queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
-                held_bytes_max: server::options::held_bytes_max(self.cores.shards.len()),
-                hash_seed,
-                auth,
-                enforced_schemes: self.access.enforced_schemes.clone(),
-                sasl: self.security.sasl_users.clone().map(|users| server::options::SaslOptions {
-                    users,
-                    failed_allowed: self.security.sasl_failed_allowed,
-                }),
-                tls: tls.map(|tls| server::options::TlsOptions {
-                    acceptor: tls.acceptor.clone(),
-                    port_unification: tls.port_unification,
-                    handshakes_max: tls.handshakes_max.unwrap_or(HANDSHAKES_MAX_DEFAULT),
-                    handshake_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
-                }),
-                sessionless_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
-                leader_serves: self.quorum.as_ref().is_none_or(|quorum| quorum.leader_serves),
-                tick_ms: self.session.tick_ms,
-                drain_timeout: DRAIN_TIMEOUT,
-                words: self.client.four_letter_words.clone(),
-                about: Arc::new(about),
-            },
-            pipeline,
-            replica,
-            storage: storage.checked(),
-            sync_warning: Duration::from_millis(self.storage.sync_warning_ms),
-            tree,
-            ensemble: self.quorum.as_ref().map(|quorum| quorum.options(self, record_len_max)),
-            fault: None,
+        server::options::ShardOptions {
+            frame_bytes_max: self.client.request_len_max as usize,
+            queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
+            held_bytes_max: server::options::held_bytes_max(self.cores.shards.len()),
+            hash_seed,
+            auth: self.auth_options(),
+            enforced_schemes: self.access.enforced_schemes.clone(),
+            sasl: self
+                .security
+                .sasl_users
+                .clone()
+                .map(|users| server::options::SaslOptions { users, failed_allowed: self.security.sasl_failed_allowed }),
+            tls: self.security.tls.as_ref().map(|tls| server::options::TlsOptions {
+                acceptor: tls.acceptor.clone(),
+                port_unification: tls.port_unification,
+                handshakes_max: tls.handshakes_max.unwrap_or(HANDSHAKES_MAX_DEFAULT),
+                handshake_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
+            }),
+            sessionless_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
+            leader_serves: self.quorum.as_ref().is_none_or(|quorum| quorum.tuning.leader_serves),
+            tick_ms: self.session.tick_ms,
+            drain_timeout: DRAIN_TIMEOUT,
+            words: self.client.four_letter_words.clone(),
+            about: Arc::new(about),
         }
     }
 
@@ -207,19 +220,19 @@ impl QuorumConfig {
                 tick_ms: config.session.tick_ms,
                 init_limit: self.init_limit,
                 sync_limit: self.sync_limit,
-                notification_min_ms: u64::from(self.notification_min_ms),
-                notification_max_ms: u64::from(self.notification_max_ms),
-                epoch_wait_max_ms: self.epoch_wait_max_ms.map(u64::from),
+                notification_min_ms: u64::from(self.tuning.notification_min_ms),
+                notification_max_ms: u64::from(self.tuning.notification_max_ms),
+                epoch_wait_max_ms: self.tuning.epoch_wait_max_ms.map(u64::from),
                 read_only_mode: config.session.read_only_mode,
                 local_sessions: self.local_sessions,
                 local_session_upgrading: self.local_sessions_upgrading,
-                accept_unknown: self.accept_unknown,
-                force_snapshot_sync: self.force_snapshot_sync,
+                accept_unknown: self.tuning.accept_unknown,
+                force_snapshot_sync: self.tuning.force_snapshot_sync,
                 // The default is far above Apache's 500, so a learner that was away for a minute gets a diff instead of
                 // a snapshot.
                 history: HistoryOptions {
-                    count_max: defaults.replica.history.count_max.max(self.history_len as usize),
-                    count_min: self.history_len as usize,
+                    count_max: defaults.replica.history.count_max.max(self.tuning.history_len as usize),
+                    count_min: self.tuning.history_len as usize,
                     ..defaults.replica.history
                 },
                 packet_bytes_max: record_len_max,
@@ -230,11 +243,11 @@ impl QuorumConfig {
                 last_seen: self.last_seen.clone().map(Arc::new),
                 listen_on_all: self.listen_on_all,
                 multi_address: self.multi_address,
-                bind_tries_max: self.bind_tries_max,
-                connect_timeout: Duration::from_millis(u64::from(self.connect_timeout_ms)),
-                handshake_timeout: Duration::from_millis(self.handshake_timeout_ms),
+                bind_tries_max: self.tuning.bind_tries_max,
+                connect_timeout: Duration::from_millis(u64::from(self.tuning.connect_timeout_ms)),
+                handshake_timeout: Duration::from_millis(self.tuning.handshake_timeout_ms),
                 dial_budget: tick * dial_ticks,
-                dial_pause: Duration::from_millis(u64::from(self.dial_pause_ms)),
+                dial_pause: Duration::from_millis(u64::from(self.tuning.dial_pause_ms)),
                 ..defaults.peers
             },
             config_store: Some(Arc::new(DynamicFiles::new(
@@ -270,6 +283,7 @@ fn address(listen: Listen, has_ipv6: bool) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Machine, Source, load};
 
     fn options(settings: &[(&str, &str)]) -> server::options::Options {
         let settings: Vec<_> = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::env_file::{self, Variables};
-use super::error::Place;
+use super::error::Location;
 use super::notices::{Notice, NoticeKind};
 
 /// The variables of the environment, in the order in which `zkServer.sh` joins them.
@@ -99,7 +99,7 @@ impl Flags {
                         notices.extend(problem_text(&env_file::assign(&text, &mut variables)).map(|text| Notice {
                             kind: NoticeKind::Different,
                             key: String::new(),
-                            place: Some(Place::File(path.clone())),
+                            place: Some(Location::File(path.clone())),
                             text,
                         }));
                         scripts.push((path, text));
@@ -108,7 +108,7 @@ impl Flags {
                     Err(error) => notices.push(Notice {
                         kind: NoticeKind::Different,
                         key: String::new(),
-                        place: Some(Place::File(path)),
+                        place: Some(Location::File(path)),
                         text: format!("cannot be read, its flags are ignored: {error}"),
                     }),
                 }
@@ -120,21 +120,21 @@ impl Flags {
     }
 
     /// Keys and values, in order, with their places.
-    pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str, Place)> {
+    pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str, Location)> {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    fn place(&self, flag: &str) -> Place {
+    fn place(&self, flag: &str) -> Location {
         if self.environment.split_ascii_whitespace().any(|own| own == flag) {
-            return Place::Environment;
+            return Location::Environment;
         }
         let name = flag.split('=').next().unwrap_or(flag);
         let has_it = |line: &str| line.contains(name) && !line.trim_start().starts_with('#');
         let found = self.scripts.iter().rev().find_map(|(file, text)| {
             let line = text.lines().position(has_it)? + 1;
-            Some(Place::Line { file: file.clone(), line })
+            Some(Location::Line { file: file.clone(), line })
         });
-        found.unwrap_or(Place::Environment)
+        found.unwrap_or(Location::Environment)
     }
 
     /// Notices about JVM monitoring that is configured but cannot work here.
@@ -244,19 +244,19 @@ mod tests {
         let mut notices = Vec::new();
         let flags = Flags::read(&environment, Some(folder.path()), &mut notices);
         let jaas = path("jaas.conf").display().to_string();
-        let line = |name: &str, line| Place::Line { file: path(name), line };
+        let line = |name: &str, line| Location::Line { file: path(name), line };
         let found: Vec<_> = flags.settings().collect();
         assert_eq!(
             found,
             [
-                ("snapCount", "6", Place::Environment),
+                ("snapCount", "6", Location::Environment),
                 ("snapCount", "7", line("java.env", 2)),
                 ("jute.maxbuffer", "5", line("zookeeper-env.sh", 1)),
                 ("java.security.auth.login.config", jaas.as_str(), line("java.env", 3)),
             ]
         );
         let places: Vec<_> = notices.iter().map(|notice| notice.place.clone()).collect();
-        assert_eq!(places, [Some(Place::File(path("zookeeper-env.sh"))), Some(line("java.env", 3))]);
+        assert_eq!(places, [Some(Location::File(path("zookeeper-env.sh"))), Some(line("java.env", 3))]);
         assert!(notices[0].text.starts_with("line 2 is not a plain assignment"), "{}", notices[0].text);
         assert!(notices[1].key == "-javaagent" && notices[1].text.contains("mntr"), "{notices:?}");
     }

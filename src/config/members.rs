@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::ensemble::{self, MemberLine};
-use super::load::{is_member_key, read_properties};
+use super::ensemble::{self, MemberLine, is_member_key};
+use super::properties_file::read_properties;
 use super::settings::Settings;
-use super::{ConfigError, ConfigFiles, ErrorKind, Notice, NoticeKind, Place, dynamic};
+use super::{ConfigError, ConfigFiles, ErrorKind, Location, Notice, NoticeKind, dynamic};
 use crate::ids::ServerId;
 use crate::quorum::{Member, Membership};
 
@@ -45,7 +45,8 @@ impl MemberLines {
         zoo_cfg: Option<&Path>,
         my_id: Option<i64>,
     ) -> Result<Self, ConfigError> {
-        let is_said_elsewhere = lines.iter().any(|line| matches!(line.place, Place::CommandLine | Place::Environment));
+        let is_said_elsewhere =
+            lines.iter().any(|line| matches!(line.place, Location::CommandLine | Location::Environment));
         let (committed, file) = of_zoo_cfg(settings, lines)?;
         // Errors in these lines are reported later, when the ensemble is parsed.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());
@@ -61,7 +62,7 @@ impl MemberLines {
             settings.notices.push(Notice {
                 kind: NoticeKind::Different,
                 key: "server.N".to_owned(),
-                place: Some(Place::File(file.clone())),
+                place: Some(Location::File(file.clone())),
                 text: format!(
                     "a reconfiguration saved the members in this file, which is used because it is newer than zoo.cfg; to use the \
                      members in zoo.cfg instead, add the line version={newer:x} to them"
@@ -97,7 +98,7 @@ impl MemberLines {
         let comment = || {
             let file = self.file.as_ref()?;
             let (own, value) = dynamic::own_line(file)?;
-            (own == key).then(|| MemberLine { key: own, value, place: Place::File(file.clone()) })
+            (own == key).then(|| MemberLine { key: own, value, place: Location::File(file.clone()) })
         };
         let defers_to_client_port = is_committed.is_none();
         let Some(line) = is_committed.or_else(|| find(&self.proposed)).or_else(comment) else { return Ok(None) };
@@ -115,7 +116,7 @@ impl MemberLines {
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),
-            (Some(file), Some(dynamic)) if !matches!(dynamic.place, Place::CommandLine | Place::Environment) => {
+            (Some(file), Some(dynamic)) if !matches!(dynamic.place, Location::CommandLine | Location::Environment) => {
                 ConfigFiles::Dynamic(file)
             }
             _ => ConfigFiles::None,
@@ -155,7 +156,7 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     let (entries, _) = read_properties(file)?;
     let mut lines = Vec::new();
     for entry in entries {
-        let place = Place::Line { file: file.to_owned(), line: entry.line };
+        let place = Location::Line { file: file.to_owned(), line: entry.line };
         let key = entry.key.trim().to_owned();
         if !is_member_key(&key) || key == "version" {
             return Err(ConfigError::new(
@@ -170,7 +171,7 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
         lines.push(MemberLine { key, value: entry.value.trim().to_owned(), place });
     }
     if let Some(version) = version {
-        let place = Place::File(file.to_owned());
+        let place = Location::File(file.to_owned());
         lines.push(MemberLine { key: "version".to_owned(), value: format!("{version:x}"), place });
     }
     Ok(lines)
@@ -198,7 +199,7 @@ fn saved_in_data_dir(
         settings.notices.push(Notice {
             kind: NoticeKind::Different,
             key: "server.N".to_owned(),
-            place: Some(Place::File(file)),
+            place: Some(Location::File(file)),
             text: text.to_owned(),
         });
         if !is_enabled {
@@ -222,7 +223,7 @@ fn proposed<'a>(
         let lines = entries.into_iter().map(|entry| MemberLine {
             key: entry.key.trim().to_owned(),
             value: entry.value.trim().to_owned(),
-            place: Place::Line { file: file.clone(), line: entry.line },
+            place: Location::Line { file: file.clone(), line: entry.line },
         });
         let lines: Vec<_> = lines.filter(|line| is_member_key(&line.key)).collect();
         let version = ensemble::version_of(&lines)?;

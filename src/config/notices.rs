@@ -2,7 +2,7 @@
 //!
 //! They are logged once at startup. Keys of the same kind share a line, because an old Apache zoo.cfg may have dozens.
 
-use super::error::Place;
+use super::error::Location;
 
 /// Why a key is mentioned, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,7 @@ pub struct Notice {
     /// The key as it was written; empty if the notice is about a file.
     pub key: String,
     /// Where it was set.
-    pub place: Option<Place>,
+    pub place: Option<Location>,
     /// Details; empty if the kind is explanation enough.
     pub text: String,
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use super::jaas;
 use super::settings::{Setting, Settings};
 use super::stores::{self, Purpose, Store, StoreType};
-use super::{ConfigError, ErrorKind, Listen, NoticeKind, Place, Secret};
+use super::{ConfigError, ErrorKind, Listen, Location, NoticeKind, Secret};
 use crate::pipeline::auth::EnsembleScheme;
 use crate::pipeline::auth::digest_md5::Users;
 use crate::tls::acceptor::cipher_suites;
@@ -148,7 +148,7 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
         file.refuse(format!("{} cannot be read: {error}", path.display()), "use a file that the server's user can read")
     })?;
     let mut sections = jaas::parse(&String::from_utf8_lossy(&bytes)).map_err(|error| {
-        let place = Place::Line { file: path.clone(), line: error.line };
+        let place = Location::Line { file: path.clone(), line: error.line };
         ConfigError::new(ErrorKind::Syntax, error.to_string(), "use the syntax of JAAS login configuration files")
             .at(Some(place))
     })?;

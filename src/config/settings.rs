@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::error::{ConfigError, ErrorKind, Place};
+use super::error::{ConfigError, ErrorKind, Location};
 use super::keys::{self, Effect};
 use super::notices::{Notice, NoticeKind};
 use super::spelling;
@@ -20,7 +20,7 @@ pub(super) struct Setting {
     /// The key as it was written.
     pub(super) key: String,
     pub(super) value: String,
-    pub(super) place: Place,
+    pub(super) place: Location,
 }
 
 impl Setting {
@@ -32,7 +32,7 @@ impl Setting {
 #[derive(Default)]
 pub(super) struct Settings {
     /// The file that was read, if there was one.
-    pub(super) file: Option<Place>,
+    pub(super) file: Option<Location>,
     by_key: BTreeMap<String, Setting>,
     pub(super) notices: Vec<Notice>,
     read: BTreeSet<&'static str>,
@@ -45,7 +45,7 @@ pub(super) fn canonical(key: &str) -> &str {
 
 impl Settings {
     /// Adds a setting, replacing an earlier one with the same name.
-    pub(super) fn add(&mut self, key: &str, value: &str, place: Place) {
+    pub(super) fn add(&mut self, key: &str, value: &str, place: Location) {
         let key = java_trim(key);
         let setting = Setting { key: key.to_owned(), value: java_trim(value).to_owned(), place };
         self.by_key.insert(canonical(key).to_owned(), setting);
@@ -148,8 +148,17 @@ impl Settings {
         self.notices.extend(notices);
     }
 
+    /// The error for a missing required key. It cites the line with a misspelling of the key, if there is one.
+    pub(super) fn missing(&self, key: &str, problem: &str, advice: &str) -> ConfigError {
+        let error = |advice: String, place| ConfigError::new(ErrorKind::Missing, problem, advice).key(key).at(place);
+        match self.misspelling_of(key) {
+            Some(typo) => error(format!("did you mean {key} instead of {}?", typo.key), Some(typo.place.clone())),
+            None => error(advice.to_owned(), self.file.clone()),
+        }
+    }
+
     /// An unknown key that may have been meant as `wanted`, which is not set.
-    pub(super) fn misspelling_of(&self, wanted: &str) -> Option<&Setting> {
+    fn misspelling_of(&self, wanted: &str) -> Option<&Setting> {
         let is_meant = |key: &str| {
             keys::effect(key) == Effect::None(NoticeKind::Unknown) && spelling::nearest(key).as_deref() == Some(wanted)
         };
@@ -214,7 +223,7 @@ mod tests {
     fn settings(pairs: &[(&str, &str)]) -> Settings {
         let mut settings = Settings::default();
         for (key, value) in pairs {
-            settings.add(key, value, Place::CommandLine);
+            settings.add(key, value, Location::CommandLine);
         }
         settings
     }

@@ -5,7 +5,10 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::*;
-use crate::admin::word::Word;
+use crate::admin::{Whitelist, Word};
+use crate::config::*;
+use crate::pipeline::auth::DigestAlgorithm;
+use crate::quorum::PeerType;
 
 thread_local! {
     /// The keys that the last successful `assemble` of this thread asked for.
@@ -278,7 +281,7 @@ fn the_last_value_counts_and_the_command_line_most() {
     let config = zoo.load_with(&[("snapCount", "7"), ("zookeeper.clientPort", "9")]).unwrap();
     assert_eq!((config.storage.snap_count, config.client.listen.unwrap().port), (7, 9));
     let error = zoo.load_with(&[("tickTime", "x")]).unwrap_err();
-    assert_eq!(error.place, Some(Place::CommandLine));
+    assert_eq!(error.place, Some(Location::CommandLine));
 }
 
 #[test]
@@ -361,11 +364,17 @@ fn an_ensemble_is_read_whole() {
     assert!(quorum.local_sessions);
     assert_eq!(quorum.peer_type, PeerType::Participant);
     assert!(notices(&config).contains("peerType: ignored, this server's server.N line sets a different role"));
-    assert_eq!((quorum.connect_timeout_ms, quorum.handshake_timeout_ms, quorum.bind_tries_max), (5000, 15_000, 3));
-    assert_eq!((quorum.notification_min_ms, quorum.notification_max_ms, quorum.dial_pause_ms), (200, 60_000, 100));
-    assert_eq!((quorum.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (true, false, true));
-    assert_eq!((quorum.epoch_wait_max_ms, quorum.history_len), (None, 500));
-    assert!(!quorum.accept_unknown);
+    assert_eq!(
+        (quorum.tuning.connect_timeout_ms, quorum.tuning.handshake_timeout_ms, quorum.tuning.bind_tries_max),
+        (5000, 15_000, 3)
+    );
+    assert_eq!(
+        (quorum.tuning.notification_min_ms, quorum.tuning.notification_max_ms, quorum.tuning.dial_pause_ms),
+        (200, 60_000, 100)
+    );
+    assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (true, false, true));
+    assert_eq!((quorum.tuning.epoch_wait_max_ms, quorum.tuning.history_len), (None, 500));
+    assert!(!quorum.tuning.accept_unknown);
 }
 
 /// An ensemble's zoo.cfg with `lines`, of the server with this number.
@@ -400,12 +409,18 @@ fn the_keys_of_an_ensemble_act() {
     let config = member("3", lines).load().unwrap();
     assert_eq!(notices(&config), "");
     let quorum = config.quorum.unwrap();
-    assert_eq!((quorum.connect_timeout_ms, quorum.handshake_timeout_ms, quorum.bind_tries_max), (7, 8, 0));
-    assert_eq!((quorum.notification_min_ms, quorum.notification_max_ms, quorum.dial_pause_ms), (9, 10, 11));
-    assert_eq!((quorum.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (false, true, false));
-    assert_eq!((quorum.epoch_wait_max_ms, quorum.history_len), (Some(12), 5000));
+    assert_eq!(
+        (quorum.tuning.connect_timeout_ms, quorum.tuning.handshake_timeout_ms, quorum.tuning.bind_tries_max),
+        (7, 8, 0)
+    );
+    assert_eq!(
+        (quorum.tuning.notification_min_ms, quorum.tuning.notification_max_ms, quorum.tuning.dial_pause_ms),
+        (9, 10, 11)
+    );
+    assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (false, true, false));
+    assert_eq!((quorum.tuning.epoch_wait_max_ms, quorum.tuning.history_len), (Some(12), 5000));
     assert_eq!((quorum.multi_address, quorum.connect_to_learner_master_limit), (true, 13));
-    assert!(quorum.accept_unknown);
+    assert!(quorum.tuning.accept_unknown);
     assert_eq!(quorum.peer_type, PeerType::Observer);
 
     let alone = with("leaderServes=no\ncnxTimeout=7").load().unwrap();

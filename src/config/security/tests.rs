@@ -75,7 +75,7 @@ fn login_configurations_that_cannot_be_kept() {
     assert_eq!(refused.kind, ErrorKind::Unprotected);
     assert!(refused.to_string().contains("Krb5LoginModule; use DIGEST-MD5") && refused.advice.contains("GSSAPI"));
     let (_folder, path) = jaas("Server {\n M required\n a=; };");
-    let place = Some(Place::Line { file: PathBuf::from(&path), line: 3 });
+    let place = Some(Location::Line { file: PathBuf::from(&path), line: 3 });
     assert_eq!(config(&[(key, &path)]).unwrap_err().place, place);
 }
 

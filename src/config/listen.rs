@@ -1,0 +1,125 @@
+//! The addresses on which the server listens for clients.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr, SocketAddrV6, ToSocketAddrs};
+
+use super::ensemble::MemberLine;
+use super::error::{ConfigError, ErrorKind};
+use super::settings::Settings;
+use crate::quorum::HostPort;
+
+/// An address of this machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Host {
+    /// The address without its zone.
+    pub ip: IpAddr,
+    /// The number of the interface to which a link-local IPv6 address belongs (`fe80::1%eth0`); 0 for all other addresses.
+    pub zone: u32,
+}
+
+impl Host {
+    /// Returns the socket address, including the zone.
+    pub fn with_port(self, port: u16) -> SocketAddr {
+        match self.ip {
+            IpAddr::V4(ip) => SocketAddr::from((ip, port)),
+            IpAddr::V6(ip) => SocketAddr::V6(SocketAddrV6::new(ip, port, 0, self.zone)),
+        }
+    }
+}
+
+impl From<SocketAddr> for Host {
+    fn from(address: SocketAddr) -> Self {
+        let zone = match address {
+            SocketAddr::V4(_) => 0,
+            SocketAddr::V6(address) => address.scope_id(),
+        };
+        Self { ip: address.ip(), zone }
+    }
+}
+
+/// An address to listen on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Listen {
+    /// `None`: all interfaces, IPv6 and IPv4.
+    pub host: Option<Host>,
+    /// TCP port; 0 lets the system choose.
+    pub port: u16,
+}
+
+/// `host:port`, `*` for all interfaces.
+impl fmt::Display for Listen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host {
+            None => write!(f, "*:{}", self.port),
+            Some(host) => host.with_port(self.port).fmt(f),
+        }
+    }
+}
+
+/// `clientPort` and `clientPortAddress`, and the pair for TLS.
+pub(super) fn read(settings: &mut Settings) -> Result<(Option<Listen>, Option<Listen>), ConfigError> {
+    let pair = |settings: &mut Settings, port: &'static str, address: &'static str| {
+        let number = settings.int(port, "use a TCP port, e.g. 2181")?;
+        let host = settings.text(address);
+        let Some(number) = number else {
+            return match host {
+                None => Ok(None),
+                Some(host) => Err(ConfigError::new(
+                    ErrorKind::Conflict,
+                    format!("is set but {port} is not"),
+                    format!("set {port} too"),
+                )
+                .key(address)
+                .at(Some(host.place))),
+            };
+        };
+        let port = u16::try_from(number).map_err(|_| {
+            let setting = settings.text(port).expect("it was just read");
+            setting.refuse(format!("{number} is not a TCP port"), "use a number from 0 to 65535")
+        })?;
+        let host = match host {
+            None => None,
+            Some(host) => resolve(&host.value).map_err(|problem| {
+                host.refuse(problem, "use an address of this machine, or 0.0.0.0 for all interfaces")
+            })?,
+        };
+        Ok(Some(Listen { host, port }))
+    };
+    let plain = pair(settings, "clientPort", "clientPortAddress")?;
+    Ok((plain, pair(settings, "secureClientPort", "secureClientPortAddress")?))
+}
+
+/// The client address of this server's own line, which must not contradict the one of zoo.cfg.
+pub(super) fn client_address(
+    own: &HostPort,
+    from_static: Option<Listen>,
+    line: &MemberLine,
+) -> Result<Listen, ConfigError> {
+    let refuse = |kind, problem: String, advice: &str| {
+        ConfigError::new(kind, problem, advice).key(&line.key).at(Some(line.place.clone()))
+    };
+    let host = resolve(&own.host).map_err(|problem| {
+        refuse(ErrorKind::Value, problem, "use an address of this machine, or 0.0.0.0 for all interfaces")
+    })?;
+    let listen = Listen { host, port: own.port };
+    if let Some(other) = from_static
+        && if other.host.is_some() { other != listen } else { other.port != listen.port }
+    {
+        let problem = format!("its client address {listen} differs from {other} of clientPort and clientPortAddress");
+        return Err(refuse(ErrorKind::Conflict, problem, "remove one of the two"));
+    }
+    Ok(listen)
+}
+
+/// The address of `host`, IPv4 first as in Java; `None` for all interfaces.
+fn resolve(host: &str) -> Result<Option<Host>, String> {
+    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let addresses: Vec<SocketAddr> =
+        (host, 0).to_socket_addrs().map_err(|error| format!("\"{host}\" is not an address: {error}"))?.collect();
+    let first = addresses.iter().find(|address| address.is_ipv4()).or_else(|| addresses.first());
+    match first {
+        None => Err(format!("\"{host}\" has no address")),
+        Some(address) if address.ip().is_unspecified() => Ok(None),
+        Some(&address) => Ok(Some(Host::from(address))),
+    }
+}

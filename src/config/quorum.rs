@@ -1,0 +1,359 @@
+//! The settings of an ensemble member, and the decision whether the server is one or runs standalone.
+
+use std::path::Path;
+
+use super::dynamic::ConfigFiles;
+use super::ensemble::{self, MemberLine};
+use super::error::{ConfigError, ErrorKind};
+use super::members::{MemberLines, Own};
+use super::notices::{Notice, NoticeKind};
+use super::settings::{Setting, Settings};
+use crate::quorum::{HostPort, Member, Membership, PeerType};
+
+/// Additional settings of an ensemble member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuorumConfig {
+    /// All members.
+    pub ensemble: Membership,
+    /// A newer configuration that was proposed but not committed when the server stopped (`zoo.cfg.dynamic.next`).
+    pub last_seen: Option<Membership>,
+    /// This server's own line, which `ensemble` lacks before the server joins and after its removal.
+    pub own: Member,
+    /// `standaloneEnabled`: a single voter runs standalone.
+    pub standalone_enabled: bool,
+    /// Where reconfigurations save the membership.
+    pub config_files: ConfigFiles,
+    /// The members in zoo.cfg, even if a newer configuration is used.
+    pub in_zoo_cfg: Option<Membership>,
+    /// This server's id.
+    pub my_id: i64,
+    /// `initLimit`, ticks.
+    pub init_limit: u32,
+    /// `syncLimit`, ticks.
+    pub sync_limit: u32,
+    /// `connectToLearnerMasterLimit`, ticks; 0 stands for `initLimit`.
+    pub connect_to_learner_master_limit: u32,
+    /// The role, which the list of members decides.
+    pub peer_type: PeerType,
+    /// `localSessionsEnabled`.
+    pub local_sessions: bool,
+    /// `localSessionsUpgradingEnabled`.
+    pub local_sessions_upgrading: bool,
+    /// `quorumListenOnAllIPs`: election and quorum port are open on all addresses.
+    pub listen_on_all: bool,
+    /// `multiAddress.enabled`: handshakes name all addresses of a server.
+    pub multi_address: bool,
+    /// Timeouts and switches that only the protocols between the servers use.
+    pub tuning: QuorumTuning,
+    /// `db.autocreate`: a server with an empty data folder starts with an empty tree and may vote.
+    pub db_autocreate: bool,
+}
+
+impl QuorumConfig {
+    /// The quorum and election ports of this server that other machines may reach.
+    pub fn exposed_ports(&self) -> Vec<u16> {
+        let addresses = self.own.addresses.iter().flat_map(|address| [&address.quorum, &address.election]);
+        addresses.filter(|address| self.listen_on_all || !address.is_loopback()).map(|address| address.port).collect()
+    }
+}
+
+/// Timeouts and switches of election and replication. All have defaults.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuorumTuning {
+    /// `electionPortBindRetry`: attempts to open the election port; 0 is no limit.
+    pub bind_tries_max: u32,
+    /// `cnxTimeout`, milliseconds: how long it may take to connect to an election port.
+    pub connect_timeout_ms: u32,
+    /// `quorumCnxnTimeoutMs`, or syncLimit ticks: how long a handshake at the election port may take, milliseconds.
+    pub handshake_timeout_ms: u64,
+    /// `leaderConnectDelayDuringRetryMs`: between two attempts to connect to the leader, milliseconds.
+    pub dial_pause_ms: u32,
+    /// `fastleader.minNotificationInterval`, milliseconds: initial delay before votes are resent.
+    pub notification_min_ms: u32,
+    /// `fastleader.maxNotificationInterval`, milliseconds.
+    pub notification_max_ms: u32,
+    /// `leader.maxTimeToWaitForEpoch`, milliseconds; `None` is no limit of its own.
+    pub epoch_wait_max_ms: Option<u32>,
+    /// `leaderServes`: clients may connect to the leader.
+    pub leader_serves: bool,
+    /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
+    pub history_len: u32,
+    /// `zoo.quorum.acceptUnknown`: accept learners that are not in any configuration.
+    pub accept_unknown: bool,
+    /// `forceSnapshotSync`: a leader sends its whole state to every learner.
+    pub force_snapshot_sync: bool,
+}
+
+impl QuorumTuning {
+    fn read(settings: &mut Settings, sync_limit_ms: u64) -> Result<Self, ConfigError> {
+        let natural = |number: i32, default: u32| u32::try_from(number).unwrap_or(default);
+        let positive = |number: i32, default: u32| u32::try_from(number).ok().filter(|&it| it > 0).unwrap_or(default);
+        let mut tuning = Self {
+            bind_tries_max: natural(settings.lenient_int("electionPortBindRetry", 3), 3),
+            connect_timeout_ms: positive(settings.lenient_int("cnxTimeout", 5000), 5000),
+            handshake_timeout_ms: match u64::try_from(settings.lenient_int("quorumCnxnTimeoutMs", -1)) {
+                Ok(ms) if ms > 0 => ms,
+                _ => sync_limit_ms,
+            },
+            dial_pause_ms: natural(settings.lenient_int("leaderConnectDelayDuringRetryMs", 100), 100),
+            notification_min_ms: positive(settings.lenient_int("fastleader.minNotificationInterval", 200), 200),
+            notification_max_ms: positive(settings.lenient_int("fastleader.maxNotificationInterval", 60_000), 60_000),
+            epoch_wait_max_ms: u32::try_from(settings.lenient_int("leader.maxTimeToWaitForEpoch", -1)).ok(),
+            leader_serves: settings.text("leaderServes").is_none_or(|setting| setting.value != "no"),
+            history_len: positive(settings.lenient_int("commitLogCount", 500), 500).max(500),
+            accept_unknown: settings.boolean("zoo.quorum.acceptUnknown", false)?,
+            force_snapshot_sync: settings.flag("forceSnapshotSync", false),
+        };
+        tuning.notification_max_ms = tuning.notification_max_ms.max(tuning.notification_min_ms);
+        Ok(tuning)
+    }
+}
+
+/// Keys that apply only to an ensemble. A standalone server reports them as ignored.
+const ENSEMBLE_KEYS: &[&str] = &[
+    "cnxTimeout",
+    "commitLogCount",
+    "db.autocreate",
+    "electionPortBindRetry",
+    "fastleader.maxNotificationInterval",
+    "fastleader.minNotificationInterval",
+    "forceSnapshotSync",
+    "leader.maxTimeToWaitForEpoch",
+    "leaderConnectDelayDuringRetryMs",
+    "leaderServes",
+    "localSessionsEnabled",
+    "localSessionsUpgradingEnabled",
+    "oraclePath",
+    "quorumCnxnTimeoutMs",
+    "quorumListenOnAllIPs",
+    "sslQuorum",
+    "zoo.quorum.acceptUnknown",
+];
+
+/// The values of the ensemble keys. As in Apache's server, a malformed one is an error even on a standalone server.
+struct QuorumKeys {
+    standalone_enabled: bool,
+    stated_role: PeerType,
+    init_limit: u32,
+    sync_limit: u32,
+    connect_limit: u32,
+    local_sessions: bool,
+    local_sessions_upgrading: bool,
+    oracle: Option<Setting>,
+    listen_on_all: bool,
+    ssl_quorum: bool,
+    tuning: QuorumTuning,
+    db_autocreate: bool,
+}
+
+impl QuorumKeys {
+    fn read(settings: &mut Settings, tick_ms: u32) -> Result<Self, ConfigError> {
+        let standalone_enabled = settings.boolean("standaloneEnabled", true)?;
+        if let Some(3) | None = settings.int("electionAlg", "only 3 is supported: remove the line")? {
+        } else {
+            let setting = settings.text("electionAlg").expect("it was just read");
+            return Err(setting.refuse(format!("{} is not supported", setting.value), "use 3, or remove the line"));
+        }
+        let stated_role = match settings.text("peerType") {
+            None => PeerType::Participant,
+            Some(setting) => PeerType::parse(&setting.value).ok_or_else(|| {
+                setting.refuse(format!("\"{}\" is not a role", setting.value), "write participant or observer")
+            })?,
+        };
+        // A negative limit counts as not set.
+        let ticks = |number: Option<i32>| number.and_then(|number| u32::try_from(number).ok()).unwrap_or(0);
+        let init_limit = ticks(settings.int("initLimit", "use a number of ticks, e.g. 10")?);
+        let sync_limit = ticks(settings.int("syncLimit", "use a number of ticks, e.g. 5")?);
+        let connect_limit = ticks(settings.int("connectToLearnerMasterLimit", "use a number of ticks")?);
+        let local_sessions = settings.boolean("localSessionsEnabled", false)?;
+        let local_sessions_upgrading = settings.boolean("localSessionsUpgradingEnabled", false)?;
+        let oracle = settings.text("oraclePath");
+        check_quorum_sasl(settings)?;
+        Ok(Self {
+            standalone_enabled,
+            stated_role,
+            init_limit,
+            sync_limit,
+            connect_limit,
+            local_sessions,
+            local_sessions_upgrading,
+            oracle,
+            listen_on_all: settings.boolean("quorumListenOnAllIPs", false)?,
+            ssl_quorum: settings.boolean("sslQuorum", false)?,
+            tuning: QuorumTuning::read(settings, u64::from(tick_ms) * u64::from(sync_limit))?,
+            db_autocreate: settings.flag("db.autocreate", true),
+        })
+    }
+
+    /// Checks that the keys allow this server to run in an ensemble. Returns its id and its line.
+    fn check_member(
+        &self,
+        settings: &mut Settings,
+        lines: &[MemberLine],
+        my_id: Option<i64>,
+        own: Option<Own>,
+    ) -> Result<(i64, Member), ConfigError> {
+        let invalid = |problem: &str, advice: &str| Err(conflict(lines, problem, advice));
+        for (key, value) in [("initLimit", self.init_limit), ("syncLimit", self.sync_limit)] {
+            if value == 0 {
+                return invalid(
+                    &format!("an ensemble needs {key}"),
+                    &format!("set {key} to a number of ticks, e.g. 10"),
+                );
+            }
+        }
+        let Some(my_id) = my_id else {
+            return invalid(
+                "an ensemble needs the file myid in dataDir",
+                "write the N of this server's server.N line into it",
+            );
+        };
+        let Some(own) = own else {
+            return invalid(
+                &format!("myid is {my_id}, but no server.N line has this id"),
+                "add its line on all servers, or correct the file myid in dataDir",
+            );
+        };
+        check_unprotected_quorum(settings, self.ssl_quorum)?;
+        if let Some(setting) = &self.oracle {
+            let problem = "is not supported, and without it two servers are no more available than one";
+            return Err(ConfigError::new(
+                ErrorKind::Ensemble,
+                problem,
+                "remove the line, and give the ensemble a third server",
+            )
+            .key(&setting.key)
+            .at(Some(setting.place.clone())));
+        }
+        if own.member.peer_type != self.stated_role
+            && let Some(setting) = settings.text("peerType")
+        {
+            settings.adjusted(&setting, "ignored, this server's server.N line sets a different role");
+        }
+        Ok((my_id, own.member))
+    }
+}
+
+/// The part that this server plays.
+pub(super) struct Participation {
+    /// `None` if the server runs standalone.
+    pub(super) quorum: Option<QuorumConfig>,
+    /// The client address from this server's `server.N` line, and that line.
+    pub(super) own_address: Option<(HostPort, MemberLine)>,
+}
+
+pub(super) fn read(
+    settings: &mut Settings,
+    members: &MemberLines,
+    file: Option<&Path>,
+    my_id: Option<i64>,
+    tick_ms: u32,
+) -> Result<Participation, ConfigError> {
+    let multi_address = settings.flag("multiAddress.enabled", false);
+    let has_client_port = settings.text("clientPort").is_some();
+    let lines = &members.committed;
+    let ensemble = ensemble::parse(lines, multi_address)?;
+    let keys = QuorumKeys::read(settings, tick_ms)?;
+    let invalid = |problem: &str, advice: &str| Err(conflict(lines, problem, advice));
+    let (participants, observers) = (ensemble.participants().count(), ensemble.observers().count());
+    if participants == 0 && !keys.standalone_enabled {
+        return invalid(
+            "standaloneEnabled=false without a participant",
+            "add server.N lines, or remove standaloneEnabled=false to run standalone",
+        );
+    }
+    let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
+    // A server that joins the only participant, or was removed, has a copy of the ensemble's data. Running standalone
+    // would let clients change that copy.
+    let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
+    let is_alone = participants == 0 || (participants == 1 && keys.standalone_enabled && !is_other);
+    if is_alone && observers > 0 {
+        return invalid("observers without a quorum of participants", "add participants as server.N lines");
+    }
+    let own_address = own.as_ref().filter(|own| !own.defers_to_client_port || !has_client_port);
+    let own_address = own_address.and_then(|own| Some((own.member.client.clone()?, own.line.clone())));
+    if is_alone {
+        notice_standalone(settings, lines);
+        return Ok(Participation { quorum: None, own_address });
+    }
+    let (my_id, own) = keys.check_member(settings, lines, my_id, own)?;
+    let quorum = QuorumConfig {
+        ensemble,
+        last_seen: members.last_seen(multi_address)?,
+        peer_type: own.peer_type,
+        own,
+        standalone_enabled: keys.standalone_enabled,
+        config_files: members.files(settings, file),
+        in_zoo_cfg: members.in_zoo_cfg.clone(),
+        my_id,
+        init_limit: keys.init_limit,
+        sync_limit: keys.sync_limit,
+        connect_to_learner_master_limit: keys.connect_limit,
+        local_sessions: keys.local_sessions,
+        local_sessions_upgrading: keys.local_sessions_upgrading,
+        listen_on_all: keys.listen_on_all,
+        multi_address,
+        tuning: keys.tuning,
+        db_autocreate: keys.db_autocreate,
+    };
+    Ok(Participation { quorum: Some(quorum), own_address })
+}
+
+/// An error in the ensemble as a whole. It cites the first of the member lines.
+fn conflict(lines: &[MemberLine], problem: &str, advice: &str) -> ConfigError {
+    ConfigError::new(ErrorKind::Conflict, problem, advice).at(lines.first().map(|line| line.place.clone()))
+}
+
+/// Adds notices for the ensemble settings that a standalone server ignores.
+fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
+    if let Some(line) = lines.iter().find(|line| line.key.starts_with("server.")) {
+        settings.notices.push(Notice {
+            kind: NoticeKind::Different,
+            key: line.key.clone(),
+            place: Some(line.place.clone()),
+            text: "only one participant: running standalone, as Apache's server does".to_owned(),
+        });
+    }
+    for key in ENSEMBLE_KEYS {
+        if let Some(setting) = settings.text(key).filter(|setting| !setting.value.eq_ignore_ascii_case("false")) {
+            settings.notice(NoticeKind::EnsembleOnly, &setting, "");
+        }
+    }
+}
+
+/// Rejects TLS and SASL between servers, which are not supported. Ignoring these settings would let any host that
+/// reaches the ports act as a member.
+fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result<(), ConfigError> {
+    let key = if ssl_quorum {
+        "sslQuorum"
+    } else if settings.boolean("quorum.auth.enableSasl", false)? {
+        "quorum.auth.enableSasl"
+    } else {
+        return Ok(());
+    };
+    let setting = settings.text(key).expect("it was just read as true");
+    Err(ConfigError::new(
+        ErrorKind::Unprotected,
+        "is not supported yet, so anyone who can reach the quorum and election ports could act as a member",
+        "remove it on all servers, but only if no other host can reach these ports",
+    )
+    .key(&setting.key)
+    .at(Some(setting.place)))
+}
+
+/// Rejects the same three contradictory combinations as Apache.
+fn check_quorum_sasl(settings: &mut Settings) -> Result<(), ConfigError> {
+    let enabled = settings.boolean("quorum.auth.enableSasl", false)?;
+    let server = settings.boolean("quorum.auth.serverRequireSasl", false)?;
+    let learner = settings.boolean("quorum.auth.learnerRequireSasl", false)?;
+    let (key, without) = match (enabled, server, learner) {
+        (false, true, _) => ("quorum.auth.serverRequireSasl", "quorum.auth.enableSasl"),
+        (false, _, true) => ("quorum.auth.learnerRequireSasl", "quorum.auth.enableSasl"),
+        (true, true, false) => ("quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"),
+        _ => return Ok(()),
+    };
+    let setting = settings.text(key).expect("it was just read as true");
+    Err(ConfigError::new(ErrorKind::Conflict, format!("is true while {without} is not"), format!("set {without}=true"))
+        .key(key)
+        .at(Some(setting.place)))
+}

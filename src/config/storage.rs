@@ -1,0 +1,147 @@
+//! The data folders, the durability of the log, and when snapshots are taken and purged.
+
+use std::path::PathBuf;
+
+use super::error::ConfigError;
+use super::notices::NoticeKind;
+use super::settings::{Setting, Settings, parse_interval};
+
+/// Where and how data is kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StorageConfig {
+    /// `dataDir`, absolute: `myid`, and snapshots in the folder [`FOLDER`](super::FOLDER).
+    pub data_dir: PathBuf,
+    /// `dataLogDir`, absolute, by default `dataDir`: the log in the folder [`FOLDER`](super::FOLDER).
+    pub data_log_dir: PathBuf,
+    /// `datadir.autocreate`: missing folders are created.
+    pub autocreate: bool,
+    /// `forceSync`: without it a write is acknowledged before it is durable.
+    pub force_sync: bool,
+    /// `fsync.warningthresholdms`: slower log syncs cause a warning.
+    pub sync_warning_ms: u64,
+    /// `snapCount`: transactions between snapshots.
+    pub snap_count: u32,
+    /// `snapSizeLimitInKb`, in bytes: log between snapshots; `None` is no limit.
+    pub snap_log_bytes: Option<u64>,
+    /// `preAllocSize`, in bytes, but not more than `txnLogSizeLimitInKb`: size of a log segment.
+    pub segment_bytes: u64,
+    /// `snapshot.trust.empty`: an Apache log without a snapshot is accepted as the complete history.
+    pub trusts_empty_snapshot: bool,
+    /// `autopurge.*`.
+    pub autopurge: Autopurge,
+}
+
+/// When old snapshots and the log before them are removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Autopurge {
+    /// `autopurge.snapRetainCount`: how many snapshots stay, at least 3.
+    pub retain: u32,
+    /// When to purge.
+    pub when: PurgeWhen,
+}
+
+/// When to purge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PurgeWhen {
+    /// After each completed snapshot. This is the default.
+    AfterSnapshot,
+    /// `autopurge.purgeInterval` in milliseconds. The server currently treats this like `AfterSnapshot`.
+    EveryMs(u64),
+    /// Never (`autopurge.purgeInterval=0`).
+    Never,
+}
+
+impl StorageConfig {
+    pub(super) fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
+        let Some(data_dir) = settings.text("dataDir") else {
+            return Err(settings.missing(
+                "dataDir",
+                "is not set",
+                "set it to the folder for the data: dataDir=/var/lib/zoo",
+            ));
+        };
+        let data_log_dir = settings.text("dataLogDir").unwrap_or_else(|| data_dir.clone());
+        let autopurge = Autopurge::read(settings)?;
+        let force_sync = settings.text("forceSync").is_none_or(|setting| setting.value != "no");
+        if !force_sync {
+            let setting = settings.text("forceSync").expect("it was just read");
+            settings.notice(
+                NoticeKind::Unprotected,
+                &setting,
+                "writes are acknowledged before they are durable: a power failure loses acknowledged writes",
+            );
+        }
+        let mut snap_count = settings.lenient_int("snapCount", 100_000);
+        if snap_count < 2 {
+            let setting = settings.text("snapCount").expect("its default is not below 2");
+            settings.adjusted(&setting, "must be at least 2, using 2");
+            snap_count = 2;
+        }
+        let kib = |number: i64| {
+            u64::try_from(number).ok().filter(|&number| number > 0).map(|number| number.saturating_mul(1024))
+        };
+        Ok(Self {
+            data_dir: absolute(&data_dir)?,
+            data_log_dir: absolute(&data_log_dir)?,
+            autocreate: settings.flag("datadir.autocreate", true),
+            force_sync,
+            sync_warning_ms: u64::try_from(settings.lenient_long("fsync.warningthresholdms", 1000)).unwrap_or(0),
+            snap_count: snap_count.unsigned_abs(),
+            snap_log_bytes: kib(settings.lenient_long("snapSizeLimitInKb", 4_194_304)),
+            segment_bytes: segment_bytes(settings),
+            trusts_empty_snapshot: settings.flag("snapshot.trust.empty", false),
+            autopurge,
+        })
+    }
+}
+
+impl Autopurge {
+    fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
+        let retain = settings.int("autopurge.snapRetainCount", "use a number of snapshots, at least 3")?;
+        let mut autopurge = Self { retain: 3, when: PurgeWhen::AfterSnapshot };
+        if let Some(retain) = retain {
+            autopurge.retain = u32::try_from(retain).unwrap_or_default().max(3);
+            if retain < 3 {
+                let setting = settings.text("autopurge.snapRetainCount").expect("it was just read");
+                settings.adjusted(&setting, "must be at least 3, using 3");
+            }
+        }
+        if let Some(setting) = settings.text("autopurge.purgeInterval") {
+            let Some(interval) = parse_interval(&setting.value, 3_600_000) else {
+                return Err(setting.refuse(
+                    format!("\"{}\" is not an interval", setting.value),
+                    "use hours, or a number with s, m, h or d; 0 turns purging off",
+                ));
+            };
+            autopurge.when = match u64::try_from(interval) {
+                Ok(interval) if interval > 0 => PurgeWhen::EveryMs(interval),
+                _ => PurgeWhen::Never,
+            };
+        }
+        Ok(autopurge)
+    }
+}
+
+/// The size of a log segment. Apache's files grow from `preAllocSize` up to `txnLogSizeLimitInKb`; ours do not grow.
+fn segment_bytes(settings: &mut Settings) -> u64 {
+    const KIB_MIN: i64 = 64;
+    const KIB_MAX: i64 = 1 << 20;
+    let mut kib = settings.lenient_long("preAllocSize", 65_536);
+    let limit = settings.lenient_long("txnLogSizeLimitInKb", -1);
+    let mut key = "preAllocSize";
+    if (1..kib).contains(&limit) {
+        (kib, key) = (limit, "txnLogSizeLimitInKb");
+    }
+    if !(KIB_MIN..=KIB_MAX).contains(&kib) {
+        kib = kib.clamp(KIB_MIN, KIB_MAX);
+        let setting = settings.text(key).expect("the default is within bounds");
+        settings.adjusted(&setting, format!("segment size must be {KIB_MIN} to {KIB_MAX} KiB, using {kib}"));
+    }
+    kib.unsigned_abs() * 1024
+}
+
+fn absolute(setting: &Setting) -> Result<PathBuf, ConfigError> {
+    std::path::absolute(&setting.value).map_err(|error| {
+        setting.refuse(format!("\"{}\" is not a valid path: {error}", setting.value), "set it to a folder")
+    })
+}

@@ -1,0 +1,52 @@
+//! Optional features of the data tree: TTL znodes, containers, quotas and the digest.
+
+use super::error::ConfigError;
+use super::settings::Settings;
+
+/// Features of the data tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TreeConfig {
+    /// `extendedTypesEnabled`: TTL nodes.
+    pub extended_types: bool,
+    /// `emulate353TTLNodes`: owners of TTL nodes are read as ZooKeeper 3.5.3 wrote them.
+    pub emulate_353: bool,
+    /// `reconfigEnabled`.
+    pub reconfig_enabled: bool,
+    /// `enforceQuota`: hard quotas refuse writes.
+    pub enforce_quota: bool,
+    /// `digest.enabled`: the tree's digest is kept and shown by `hash`.
+    pub digest_enabled: bool,
+    /// `closeSessionTxn.enabled`: closeSession transactions carry the paths that they delete.
+    pub close_session_txn: bool,
+    /// `znode.container.checkIntervalMs`, milliseconds.
+    pub container_check_interval_ms: u32,
+    /// `znode.container.maxPerMinute`: maximum number of container and TTL nodes removed per minute.
+    pub container_removals_per_minute: u32,
+    /// `znode.container.maxNeverUsedIntervalMs`, milliseconds; `None`: a container that never had a child stays.
+    pub container_never_used_ms: Option<u64>,
+}
+
+impl TreeConfig {
+    pub(super) fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
+        let positive =
+            |number: i32, default: u32| u32::try_from(number).ok().filter(|&number| number > 0).unwrap_or(default);
+        let never_used = settings.lenient_long("znode.container.maxNeverUsedIntervalMs", 0);
+        Ok(Self {
+            extended_types: settings.flag("extendedTypesEnabled", false),
+            emulate_353: settings.flag("emulate353TTLNodes", false),
+            reconfig_enabled: settings.boolean("reconfigEnabled", false)?,
+            enforce_quota: settings.flag("enforceQuota", false),
+            digest_enabled: settings.flag("digest.enabled", true),
+            close_session_txn: settings.flag("closeSessionTxn.enabled", true),
+            container_check_interval_ms: positive(
+                settings.lenient_int("znode.container.checkIntervalMs", 60_000),
+                60_000,
+            ),
+            container_removals_per_minute: positive(
+                settings.lenient_int("znode.container.maxPerMinute", 10_000),
+                10_000,
+            ),
+            container_never_used_ms: u64::try_from(never_used).ok().filter(|&interval| interval > 0),
+        })
+    }
+}
