@@ -12,11 +12,13 @@ use rustls::server::NoServerSessionStorage;
 use rustls::{
     CipherSuiteCommon, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite, version,
 };
-use thiserror::Error;
 
+use super::error::TlsError;
 use super::keys::Keys;
-use super::session::KEY_BLOCKS_MAX;
 use super::trust::Trust;
+
+/// Blocks that one key encrypts in TLS 1.2.
+pub(super) const KEY_BLOCKS_MAX: u64 = 1 << 34;
 
 /// Whether clients are asked for a certificate (`ssl.clientAuth`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -46,40 +48,6 @@ impl Protocol {
             Self::Tls13 => &version::TLS13,
         }
     }
-}
-
-/// Why a TLS configuration is invalid.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub enum TlsError {
-    /// There is no key.
-    #[error("it holds no private key")]
-    NoKey,
-    /// The TLS library cannot sign with this kind of key.
-    #[error(
-        "its private key is {0}, which is not supported: use RSA (2048 to 4096 bits), EC (secp256r1 or secp384r1) or Ed25519"
-    )]
-    KeyKind(String),
-    /// Not a private key.
-    #[error("its private key cannot be used: {0}")]
-    Key(String),
-    /// The key's certificate is missing, invalid or for another key.
-    #[error("its certificate cannot be used: {0}")]
-    Certificate(String),
-    /// Not a certificate.
-    #[error("certificate {0} of the trust store cannot be used: {1}")]
-    Trusted(usize, String),
-    /// Client authentication is enabled, but the trust store is empty.
-    #[error("client authentication is enabled, but no certificate is trusted")]
-    NobodyTrusted,
-    /// A client's trust store is empty.
-    #[error("the trust store has no certificates")]
-    NoServerTrusted,
-    /// None of the configured versions is supported.
-    #[error("none of the protocol versions is supported")]
-    NoProtocol,
-    /// None of the configured cipher suites is supported.
-    #[error("none of the cipher suites is supported")]
-    NoCipherSuite,
 }
 
 /// The configuration for server handshakes. Cheap to clone.

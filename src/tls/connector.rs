@@ -16,8 +16,9 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use super::acceptor::{Protocol, TlsError, limited_provider};
+use super::acceptor::{Protocol, limited_provider};
 use super::certificate::Certificate;
+use super::error::TlsError;
 use super::keys::Keys;
 use super::trust::Trust;
 

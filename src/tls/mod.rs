@@ -17,12 +17,14 @@ pub mod acceptor;
 pub mod certificate;
 pub mod connector;
 pub mod der;
+mod error;
 pub mod keys;
 pub mod session;
 pub mod trust;
 
-pub use acceptor::{Acceptor, ClientAuth, Protocol, TlsError};
+pub use acceptor::{Acceptor, ClientAuth, Protocol};
 pub use connector::{Connector, HostNames};
+pub use error::TlsError;
 pub use keys::{Identity, Keys};
 pub use session::{Session, TLS_HANDSHAKE};
 

@@ -12,7 +12,7 @@ use std::io::{Read, Write};
 
 use rustls::{ClientConnection, Connection, Error, ProtocolVersion, ServerConnection};
 
-use super::acceptor::Acceptor;
+use super::acceptor::{Acceptor, KEY_BLOCKS_MAX};
 use super::certificate::Certificate;
 use super::connector::{self, Connector};
 
@@ -22,9 +22,6 @@ pub const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The most plaintext that one record holds (RFC 8446, 5.1).
 pub const RECORD_MAX: usize = 16 << 10;
-
-/// Blocks that one key encrypts in TLS 1.2.
-pub(super) const KEY_BLOCKS_MAX: u64 = 1 << 34;
 
 /// Bytes of a block of AES.
 const BLOCK: u64 = 16;

@@ -1,0 +1,37 @@
+//! Errors in the TLS configuration of a server or a client.
+
+use thiserror::Error;
+
+/// Why a TLS configuration is invalid.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum TlsError {
+    /// There is no key.
+    #[error("it holds no private key")]
+    NoKey,
+    /// The TLS library cannot sign with this kind of key.
+    #[error(
+        "its private key is {0}, which is not supported: use RSA (2048 to 4096 bits), EC (secp256r1 or secp384r1) or Ed25519"
+    )]
+    KeyKind(String),
+    /// Not a private key.
+    #[error("its private key cannot be used: {0}")]
+    Key(String),
+    /// The key's certificate is missing, invalid or for another key.
+    #[error("its certificate cannot be used: {0}")]
+    Certificate(String),
+    /// Not a certificate.
+    #[error("certificate {0} of the trust store cannot be used: {1}")]
+    Trusted(usize, String),
+    /// Client authentication is enabled, but the trust store is empty.
+    #[error("client authentication is enabled, but no certificate is trusted")]
+    NobodyTrusted,
+    /// A client's trust store is empty.
+    #[error("the trust store has no certificates")]
+    NoServerTrusted,
+    /// None of the configured versions is supported.
+    #[error("none of the protocol versions is supported")]
+    NoProtocol,
+    /// None of the configured cipher suites is supported.
+    #[error("none of the cipher suites is supported")]
+    NoCipherSuite,
+}
