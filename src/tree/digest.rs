@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use crc32fast::Hasher;
 
-use super::znode::StatPersisted;
+use super::stat::StatPersisted;
 use crate::ids::Zxid;
 
 /// The number of zxids between digest samples (`DataTree.DIGEST_LOG_INTERVAL`).

@@ -6,7 +6,7 @@
 
 use std::ops::Deref;
 
-use super::map::{AHEAD_MAX, SharedStr};
+use super::map::AHEAD_MAX;
 use super::writer::{Change, Tree};
 use super::znode::split_path;
 use crate::ids::{SessionId, Zxid};
@@ -46,40 +46,6 @@ impl Tree {
         if let Some(parent) = parent {
             let names = paths.each_ref().map(|path| split_path(path).map_or("", |(_, name)| name));
             parent.look_ahead(self.head.seed, &names);
-        }
-    }
-}
-
-/// Sorts paths. Most differ within eight bytes of their common prefix, so those bytes are stored inline and compared
-/// first.
-pub(super) fn sort(paths: Vec<SharedStr>) -> Vec<SharedStr> {
-    let Some(first) = paths.first().cloned() else { return paths };
-    let alike = |path: &SharedStr| path.bytes().zip(first.bytes()).take_while(|(one, other)| one == other).count();
-    let shared = paths.iter().map(alike).min().unwrap_or_default();
-    let key = |path: &SharedStr| {
-        let rest = &path.as_bytes()[shared..];
-        let mut key = [0; 8];
-        key.iter_mut().zip(rest).for_each(|(place, byte)| *place = *byte);
-        u64::from_be_bytes(key)
-    };
-    let mut keyed: Vec<(u64, SharedStr)> = paths.into_iter().map(|path| (key(&path), path)).collect();
-    keyed.sort_unstable();
-    keyed.into_iter().map(|(_, path)| path).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_are_sorted_as_texts_are() {
-        let texts =
-            ["/a", "/a/b", "/a/b/c", "/a/b-1", "/a/b0000000012", "/a/b0000000002", "/a/b00000000020", "/a/bé", "/"];
-        for count in 0..=texts.len() {
-            let mut expected = texts[..count].to_vec();
-            let sorted = sort(expected.iter().map(|text| SharedStr::from(*text)).collect());
-            expected.sort_unstable();
-            assert_eq!(sorted.iter().map(|path| &**path).collect::<Vec<_>>(), expected);
         }
     }
 }

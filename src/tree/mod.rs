@@ -13,7 +13,7 @@
 //! | [`view`](self) | `View`, `Version`, and `Walk`, a resumable iteration over a version |
 //! | [`succession`](self) | whether one state can be a successor of another |
 //! | [`load`](self) | `Loader`: builds a tree from a snapshot |
-//! | [`znode`](self) | `Znode` and its stat |
+//! | [`znode`](self) | `Znode`; `stat` has its stored metadata |
 //! | `subtrees` | cached totals of large subtrees, for quotas |
 //! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | one ZooKeeper rule each |
 //!
@@ -32,6 +32,8 @@ mod ip_range;
 mod load;
 pub mod map;
 pub mod quota;
+mod sort;
+mod stat;
 mod subtrees;
 mod succession;
 #[cfg(test)]
@@ -44,7 +46,8 @@ pub use acl_table::{AclEntry, AclId};
 pub use ip_range::IpRange;
 pub use load::{Both, LoadError, Loader, Part};
 pub use map::{AHEAD_MAX, SharedBytes, SharedStr};
+pub use stat::StatPersisted;
 pub use succession::Loss;
 pub use view::{Descent, Version, View, Walk};
 pub use writer::{Applied, AppliedSub, Change, Options, Tables, Tree};
-pub use znode::{StatPersisted, Znode};
+pub use znode::Znode;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use super::map::hash_str;
 use super::quota::way_to;
 use super::view::View;
-use super::znode::Znode;
+use super::znode::{Znode, is_within};
 
 /// Subtrees with fewer znodes are recounted each time, unless their paths are long.
 const ZNODES_MIN: usize = 256;
@@ -121,11 +121,6 @@ impl Subtrees {
 /// Whether these paths are short enough to recount each time.
 fn is_short(znodes: &[&Znode]) -> bool {
     znodes.iter().map(|znode| znode.path().len()).sum::<usize>() <= COUNTED_BYTES_MAX
-}
-
-/// Whether a znode is at `path` or below it.
-pub(super) fn is_within(znode: &str, path: &str) -> bool {
-    path == "/" || znode.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// The chain of znodes from a subtree's root to one descendant. Each has the usage of its subtree, excluding the next

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use super::acl_table::{AclEntry, AclId, AclTable};
 use super::map::{AHEAD_MAX, Cursor, Map, Pin, SharedStr, hash_bytes};
 use super::quota::way_to;
-use super::subtrees::is_within;
-use super::znode::{Listed, Owner, Znode};
+use super::znode::{Listed, Owner, Znode, is_within};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
 

@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, Interner};
 use super::digest::{History, ZxidDigest};
-use super::ending;
 use super::ephemeral_type::{CONTAINER_OWNER, OwnerKind, OwnerOptions, owner_of_ttl};
 use super::map::{Heap, HeapStats, Map, SharedBytes, SharedStr};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, STATS_NAME, StatsTrack, quota_subject, stats_path};
+use super::sort::sort_paths;
+use super::stat::StatPersisted;
 use super::subtrees::{Subtrees, Usage};
 use super::view::{Version, View};
-use super::znode::{ChildName, Listed, NodeOptions, Owner, StatPersisted, Znode, split_path};
+use super::znode::{ChildName, Listed, NodeOptions, Owner, Znode, split_path};
 use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 use crate::wire::acl::AclList;
@@ -462,7 +463,7 @@ impl Tree {
     pub(super) fn take_ephemerals(&mut self, session: SessionId) -> Vec<SharedStr> {
         let head = &mut self.head;
         let Some(owner) = head.owners.get(head.seed, &session) else { return Vec::new() };
-        let paths = ending::sort(owner.paths.iter().map(|path| path.0.clone()).collect());
+        let paths = sort_paths(owner.paths.iter().map(|path| path.0.clone()).collect());
         head.owners.remove(&mut self.heap, &session);
         paths
     }

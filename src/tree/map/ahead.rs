@@ -6,7 +6,8 @@
 
 use std::hint::black_box;
 
-use super::node::{Child, FANOUT, Leaf, Slot, digit, tag};
+use super::fanout::FANOUT;
+use super::node::{Child, Leaf, Slot, digit, tag};
 use super::{Entry, Map};
 
 /// The number of lookups prefetched together: about as many loads as a CPU can have in flight.

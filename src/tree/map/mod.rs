@@ -35,6 +35,7 @@
 mod ahead;
 mod blocks;
 mod bulk;
+mod fanout;
 mod hash;
 mod heap;
 mod iter;
@@ -50,12 +51,12 @@ use std::ptr::NonNull;
 
 pub use ahead::AHEAD_MAX;
 pub use bulk::{Leaves, Scratch};
+use fanout::FANOUT;
 pub use hash::{PrefixHasher, hash_bytes, hash_str};
 pub use heap::{Heap, HeapStats, Pin};
 pub use iter::{Cursor, Iter};
 use node::{
-    BUCKET_JOIN, BUCKET_SPLIT, Branch, Bucket, Child, DEPTH_MAX, FANOUT, Leaf, Node, Slot, digit, digit_of_rank, rank,
-    tag,
+    BUCKET_JOIN, BUCKET_SPLIT, Branch, Bucket, Child, DEPTH_MAX, Leaf, Node, Slot, digit, digit_of_rank, rank, tag,
 };
 use part::Part;
 pub use part::Passed;
@@ -121,7 +122,7 @@ impl<E> std::fmt::Debug for Map<E> {
 type InBucket = Option<(Bucket, usize)>;
 
 /// Where a key is, or would be.
-enum Place<E> {
+enum KeyPosition<E> {
     /// The leaf is writer-owned, and so are all nodes on the path to it.
     Own(NonNull<Leaf<E>>, InBucket),
     /// The leaf may be visible in older versions.
@@ -210,31 +211,31 @@ impl<E: Entry> Map<E> {
         let hash = E::hash(entry.key(), heap.seed());
         let mut trail = Trail::new();
         match self.find(heap.current(), &mut trail, hash, entry.key()) {
-            Place::Own(leaf, _) => {
+            KeyPosition::Own(leaf, _) => {
                 // SAFETY: the leaf is writer-owned, and this map is borrowed exclusively.
                 let old = unsafe { &mut (*leaf.as_ptr()).entry };
                 refuse_nested(old);
                 *old = entry;
                 return true;
             }
-            Place::Shared(leaf, place) => {
+            KeyPosition::Shared(leaf, place) => {
                 // SAFETY: in this map, so alive.
                 refuse_nested(unsafe { &leaf.as_ref().entry });
                 // SAFETY: the leaf is in this map, and the new leaf replaces the only reference to it.
                 unsafe { self.replace(heap, trail, leaf, place, entry, hash) };
                 return true;
             }
-            Place::Empty => {
+            KeyPosition::Empty => {
                 let new = heap.new_leaf(entry, hash);
                 self.put(heap, trail, new);
             }
-            Place::OtherLeaf(other) => {
+            KeyPosition::OtherLeaf(other) => {
                 let new = heap.new_leaf(entry, hash);
                 let bucket = heap.new_bucket(&[other, new], 2);
                 // SAFETY: just made.
                 self.put(heap, trail, unsafe { Slot::bucket(bucket) });
             }
-            Place::OtherBucket(bucket) => {
+            KeyPosition::OtherBucket(bucket) => {
                 let new = heap.new_leaf(entry, hash);
                 // SAFETY: the trail leads to this bucket.
                 unsafe { self.push_to_bucket(heap, trail, bucket, new, hash) };
@@ -248,7 +249,8 @@ impl<E: Entry> Map<E> {
     pub fn remove(&mut self, heap: &mut Heap, key: &E::Key) -> bool {
         let hash = E::hash(key, heap.seed());
         let mut trail = Trail::new();
-        let (Place::Own(leaf, place) | Place::Shared(leaf, place)) = self.find(heap.current(), &mut trail, hash, key)
+        let (KeyPosition::Own(leaf, place) | KeyPosition::Shared(leaf, place)) =
+            self.find(heap.current(), &mut trail, hash, key)
         else {
             return false;
         };
@@ -272,15 +274,15 @@ impl<E: Entry> Map<E> {
         let hash = E::hash(key, heap.seed());
         let mut trail = Trail::new();
         let leaf = match self.find(heap.current(), &mut trail, hash, key) {
-            Place::Own(leaf, _) => leaf,
-            Place::Shared(leaf, place) => {
+            KeyPosition::Own(leaf, _) => leaf,
+            KeyPosition::Shared(leaf, place) => {
                 // SAFETY: in this map, so alive.
                 let clone = unsafe { leaf.as_ref() }.entry.clone();
                 // SAFETY: the leaf is in this map, and the clone's leaf replaces the only reference to it. The clone
                 // shares the nested maps, so they are not retired.
                 unsafe { self.replace(heap, trail, leaf, place, clone, hash) }
             }
-            Place::Empty | Place::OtherLeaf(_) | Place::OtherBucket(_) => return None,
+            KeyPosition::Empty | KeyPosition::OtherLeaf(_) | KeyPosition::OtherBucket(_) => return None,
         };
         // SAFETY: the leaf is writer-owned, and the result keeps this map borrowed exclusively.
         Some(unsafe { &mut (*leaf.as_ptr()).entry })
@@ -303,7 +305,7 @@ impl<E: Entry> Map<E> {
     }
 
     /// Descends to the position of `key` and records the visited branches in `trail`.
-    fn find(&self, current: u64, trail: &mut Trail, hash: u64, key: &E::Key) -> Place<E> {
+    fn find(&self, current: u64, trail: &mut Trail, hash: u64, key: &E::Key) -> KeyPosition<E> {
         let mut slot = self.root;
         let (leaf, place) = loop {
             match slot.child() {
@@ -317,23 +319,23 @@ impl<E: Entry> Map<E> {
                     // SAFETY: reachable from this map's root, so alive, with leaves of `E`.
                     match unsafe { find::<E>(bucket, tag(hash), key) } {
                         Some((index, leaf)) => break (leaf, Some((bucket, index))),
-                        None => return Place::OtherBucket(bucket),
+                        None => return KeyPosition::OtherBucket(bucket),
                     }
                 }
                 Child::Leaf(leaf) => {
                     let leaf = leaf.cast::<Leaf<E>>();
                     // SAFETY: reachable from this map's root, so alive, and a leaf of `E`.
                     if slot.extra() != tag(hash) || !unsafe { leaf.as_ref() }.entry.matches(key) {
-                        return Place::OtherLeaf(slot);
+                        return KeyPosition::OtherLeaf(slot);
                     }
                     break (leaf, None);
                 }
-                Child::Empty => return Place::Empty,
+                Child::Empty => return KeyPosition::Empty,
             }
         };
         // SAFETY: as above.
         let own = unsafe { leaf.as_ref() }.version == current;
-        if own { Place::Own(leaf, place) } else { Place::Shared(leaf, place) }
+        if own { KeyPosition::Own(leaf, place) } else { KeyPosition::Shared(leaf, place) }
     }
 
     /// Replaces a leaf and returns the new one. Retires the old leaf but not its nested maps.

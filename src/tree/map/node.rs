@@ -24,11 +24,10 @@ use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
 use super::Entry;
+use super::fanout::{BRANCH_LEN, FANOUT};
 use super::part::Part;
 use super::pool::Pool;
 
-/// Children of a branch: four bits of the hash a level.
-pub(super) const FANOUT: usize = 16;
 const FANOUT_BITS: u32 = FANOUT.trailing_zeros();
 /// Levels of branches: 48 bits of the hash. The other 16 are the tag. Keys that agree in all 48 share one bucket, which
 /// then grows beyond [`BUCKET_SPLIT`].
@@ -50,7 +49,7 @@ const BRANCH: usize = 3;
 
 const _: () = assert!(usize::BITS == 64, "slots hold 16 bits beside the address");
 const _: () = assert!(FANOUT.is_power_of_two() && DEPTH_MAX == 12);
-const _: () = assert!(size_of::<Branch>() == 8 + 8 * FANOUT && size_of::<BucketHead>() == 16);
+const _: () = assert!(size_of::<Branch>() == BRANCH_LEN && size_of::<BucketHead>() == 16);
 const _: () = assert!(align_of::<Branch>() > KIND_MASK && align_of::<BucketHead>() > KIND_MASK);
 
 /// Which child of a branch at `depth` a hash goes to.

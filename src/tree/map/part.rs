@@ -18,7 +18,7 @@
 //!
 //! A leaf's part depends only on its hash, because leaves can move between nodes. Branches and buckets never move.
 
-use super::node::FANOUT;
+use super::fanout::FANOUT;
 
 pub(super) const PARTS: usize = FANOUT * FANOUT;
 

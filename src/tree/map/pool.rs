@@ -16,7 +16,7 @@
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::{self, NonNull};
 
-use super::node::Branch;
+use super::fanout::BRANCH_LEN;
 
 /// Larger nodes come from the system's allocator (buckets of colliding keys, entries of some kilobytes).
 const POOLED_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { (u64::BITS as usize - 1) * STEP };
@@ -31,7 +31,7 @@ pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
 /// Branch-sized blocks are never split. A growing tree needs more and more branches, and each batch of writes allocates
 /// as many as it frees.
-const WHOLE: u64 = 1 << (size_of::<Branch>() / STEP);
+const WHOLE: u64 = 1 << (BRANCH_LEN / STEP);
 
 const _: () = assert!(POOLED_MAX.is_multiple_of(STEP) && CHUNK_LEN_MIN > POOLED_MAX);
 

@@ -690,61 +690,67 @@ fn insert_refuses_to_replace_an_entry_with_nested_maps() {
     world.end();
 }
 
+/// The newest version, its pin, and the sum of its checksums.
+type Newest = (Map<Item<GOOD>>, Pin, u64);
+
+/// Only `try_lock`: the thread sanitizer sees what is compiled with the test, not the waiting inside std.
+fn lock_newest(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
+    loop {
+        if let Ok(guard) = newest.try_lock() {
+            return guard;
+        }
+        thread::yield_now();
+    }
+}
+
+/// Checks the newest version repeatedly until `done`. Returns the number of walks.
+fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicBool) -> u64 {
+    let mut random = Random::new(1_000 + reader);
+    let mut walks = 0u64;
+    while !done.load(Ordering::Relaxed) {
+        let (map, pin, sum) = {
+            let newest = lock_newest(newest);
+            (newest.0.share(), newest.1.clone(), newest.2)
+        };
+        for _ in 0..200 {
+            if let Some(item) = map.get(seed, &format!("/node-{}", random.below(500))) {
+                assert_eq!(item.check, checksum(&item.path, item.value));
+            }
+        }
+        let mut seen = 0u64;
+        let mut entries = 0;
+        for item in map.iter() {
+            assert_eq!(item.check, checksum(&item.path, item.value));
+            assert_eq!(item.names.iter().filter(|name| name.check == !name.name).count(), item.names.len());
+            seen = seen.wrapping_add(item.check);
+            entries += 1;
+        }
+        assert_eq!(entries, map.len());
+        assert_eq!(seen, sum, "a version changed under its reader");
+        walks += 1;
+        // Now the writer may free what was read here; only the pin's count tells it so, until the next lock.
+        drop(pin);
+        thread::yield_now();
+    }
+    walks
+}
+
 /// Readers on other threads check whole versions while the writer edits, cuts and frees.
 #[test]
 fn readers_on_other_threads() {
     const READERS: usize = 3;
-    type Newest = (Map<Item<GOOD>>, Pin, u64);
     let versions = if cfg!(miri) || std::env::var_os("MAP_TEST_SHORT").is_some() { 60 } else { 3_000 };
     let count = Arc::new(AtomicU64::new(0));
     let mut heap = Heap::new(11);
     let seed = heap.seed();
     let mut map = Map::<Item<GOOD>>::new();
     let mut random = Random::new(11);
-    // Only `try_lock`: the thread sanitizer sees what is compiled with the test, not the waiting inside std.
-    fn take(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
-        loop {
-            if let Ok(guard) = newest.try_lock() {
-                return guard;
-            }
-            thread::yield_now();
-        }
-    }
     let newest = Arc::new(Mutex::new((map.share(), heap.cut(), 0)));
     let done = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..READERS as u64)
         .map(|reader| {
             let (newest, done) = (Arc::clone(&newest), Arc::clone(&done));
-            thread::spawn(move || {
-                let mut random = Random::new(1_000 + reader);
-                let mut walks = 0u64;
-                while !done.load(Ordering::Relaxed) {
-                    let (map, pin, sum) = {
-                        let newest = take(&newest);
-                        (newest.0.share(), newest.1.clone(), newest.2)
-                    };
-                    for _ in 0..200 {
-                        if let Some(item) = map.get(seed, &format!("/node-{}", random.below(500))) {
-                            assert_eq!(item.check, checksum(&item.path, item.value));
-                        }
-                    }
-                    let mut seen = 0u64;
-                    let mut entries = 0;
-                    for item in map.iter() {
-                        assert_eq!(item.check, checksum(&item.path, item.value));
-                        assert_eq!(item.names.iter().filter(|name| name.check == !name.name).count(), item.names.len());
-                        seen = seen.wrapping_add(item.check);
-                        entries += 1;
-                    }
-                    assert_eq!(entries, map.len());
-                    assert_eq!(seen, sum, "a version changed under its reader");
-                    walks += 1;
-                    // Now the writer may free what was read here; only the pin's count tells it so, until the next lock.
-                    drop(pin);
-                    thread::yield_now();
-                }
-                walks
-            })
+            thread::spawn(move || check_versions(reader, seed, &newest, &done))
         })
         .collect();
     let mut sum = 0u64;
@@ -778,7 +784,7 @@ fn readers_on_other_threads() {
             }
         }
         let version = (map.share(), heap.cut(), sum);
-        *take(&newest) = version;
+        *lock_newest(&newest) = version;
     }
     done.store(true, Ordering::Relaxed);
     let walks: u64 = readers.into_iter().map(|reader| reader.join().unwrap()).sum();

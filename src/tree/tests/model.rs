@@ -87,58 +87,7 @@ impl Model {
                 }
                 (ErrorCode::OK, None)
             }
-            Txn::Create(create) => {
-                let (path, parent) = (create.path.to_string(), parent_of(&create.path));
-                if !self.nodes.contains_key(&parent) {
-                    return (ErrorCode::NO_NODE, None);
-                }
-                let exists = self.nodes.contains_key(&path);
-                if !exists || header.op == OpCode::CREATE {
-                    let stat = &mut self.nodes.get_mut(&parent).expect("it is there").stat;
-                    let cversion =
-                        if create.parent_cversion == -1 { stat.cversion + 1 } else { create.parent_cversion };
-                    if cversion > stat.cversion {
-                        (stat.cversion, stat.pzxid) = (cversion, header.zxid);
-                    }
-                }
-                let acl = create.acl.clone().into_owned();
-                if exists {
-                    self.nodes.get_mut(&path).expect("it is there").acl = acl;
-                    return (ErrorCode::NODE_EXISTS, None);
-                }
-                let stat = StatPersisted {
-                    czxid: header.zxid,
-                    mzxid: header.zxid,
-                    pzxid: header.zxid,
-                    ctime: header.time,
-                    mtime: header.time,
-                    ephemeral_owner: match create.kind {
-                        CreateKind::Persistent => 0,
-                        CreateKind::Ephemeral => header.session.0,
-                        CreateKind::Container => i64::MIN,
-                        CreateKind::Ttl(ttl) => (0xff << 56) | ttl,
-                    },
-                    ..StatPersisted::default()
-                };
-                let bytes = create.data.map_or(0, <[u8]>::len) as i64;
-                self.nodes.insert(path.clone(), Node { data: create.data.map(<[u8]>::to_vec), stat, acl });
-                if let Some(subject) = parent.strip_prefix("/zookeeper/quota").filter(|subject| !subject.is_empty()) {
-                    if path.ends_with("/zookeeper_limits") {
-                        self.quotas.insert(subject.into());
-                    } else if path.ends_with("/zookeeper_stats") {
-                        let all: Vec<String> = self.below(subject).into_iter().chain([subject.into()]).collect();
-                        let all: Vec<&Node> = all.iter().filter_map(|path| self.nodes.get(path)).collect();
-                        let bytes: usize = all.iter().map(|node| node.data.as_ref().map_or(0, Vec::len)).sum();
-                        let usage = format!("count={},bytes={bytes}", all.len());
-                        self.nodes.get_mut(&path).expect("just made").data = Some(usage.into_bytes());
-                    }
-                }
-                let answer = Stat { data_length: bytes as i32, ..self.stat(&path) };
-                self.count_usage(&path, 1, bytes);
-                events.push(format!("NodeCreated {path} Data"));
-                events.push(format!("NodeChildrenChanged {parent} Child"));
-                (ErrorCode::OK, (header.op != OpCode::CREATE).then_some(answer))
-            }
+            Txn::Create(create) => self.create(header, create, events),
             Txn::Delete { path } => (self.delete(path, header.zxid, events), None),
             Txn::SetData { path, data, version } => {
                 let Some(node) = self.nodes.get_mut(&**path) else { return (ErrorCode::NO_NODE, None) };
@@ -172,6 +121,63 @@ impl Model {
             Txn::Error { err } => (*err, None),
             Txn::CreateSession { .. } | Txn::Check { .. } => (ErrorCode::OK, None),
         }
+    }
+
+    fn create(
+        &mut self,
+        header: &TxnHeader,
+        create: &CreateTxn<'_>,
+        events: &mut Vec<String>,
+    ) -> (ErrorCode, Option<Stat>) {
+        let (path, parent) = (create.path.to_string(), parent_of(&create.path));
+        if !self.nodes.contains_key(&parent) {
+            return (ErrorCode::NO_NODE, None);
+        }
+        let exists = self.nodes.contains_key(&path);
+        if !exists || header.op == OpCode::CREATE {
+            let stat = &mut self.nodes.get_mut(&parent).expect("it is there").stat;
+            let cversion = if create.parent_cversion == -1 { stat.cversion + 1 } else { create.parent_cversion };
+            if cversion > stat.cversion {
+                (stat.cversion, stat.pzxid) = (cversion, header.zxid);
+            }
+        }
+        let acl = create.acl.clone().into_owned();
+        if exists {
+            self.nodes.get_mut(&path).expect("it is there").acl = acl;
+            return (ErrorCode::NODE_EXISTS, None);
+        }
+        let stat = StatPersisted {
+            czxid: header.zxid,
+            mzxid: header.zxid,
+            pzxid: header.zxid,
+            ctime: header.time,
+            mtime: header.time,
+            ephemeral_owner: match create.kind {
+                CreateKind::Persistent => 0,
+                CreateKind::Ephemeral => header.session.0,
+                CreateKind::Container => i64::MIN,
+                CreateKind::Ttl(ttl) => (0xff << 56) | ttl,
+            },
+            ..StatPersisted::default()
+        };
+        let bytes = create.data.map_or(0, <[u8]>::len) as i64;
+        self.nodes.insert(path.clone(), Node { data: create.data.map(<[u8]>::to_vec), stat, acl });
+        if let Some(subject) = parent.strip_prefix("/zookeeper/quota").filter(|subject| !subject.is_empty()) {
+            if path.ends_with("/zookeeper_limits") {
+                self.quotas.insert(subject.into());
+            } else if path.ends_with("/zookeeper_stats") {
+                let all: Vec<String> = self.below(subject).into_iter().chain([subject.into()]).collect();
+                let all: Vec<&Node> = all.iter().filter_map(|path| self.nodes.get(path)).collect();
+                let bytes: usize = all.iter().map(|node| node.data.as_ref().map_or(0, Vec::len)).sum();
+                let usage = format!("count={},bytes={bytes}", all.len());
+                self.nodes.get_mut(&path).expect("just made").data = Some(usage.into_bytes());
+            }
+        }
+        let answer = Stat { data_length: bytes as i32, ..self.stat(&path) };
+        self.count_usage(&path, 1, bytes);
+        events.push(format!("NodeCreated {path} Data"));
+        events.push(format!("NodeChildrenChanged {parent} Child"));
+        (ErrorCode::OK, (header.op != OpCode::CREATE).then_some(answer))
     }
 
     fn delete(&mut self, path: &str, zxid: Zxid, events: &mut Vec<String>) -> ErrorCode {
