@@ -91,7 +91,7 @@ impl Pipeline {
     /// transaction. Safe to call on a server that is not the leader.
     pub fn stand_down(&mut self, mono: Instant) {
         let newest = self.tree.view().zxid();
-        self.lay_down(newest, mono);
+        self.end_term(newest, mono);
     }
 
     /// Steps down and rolls back the tree, the sessions and the zxid to `version`. Safe to call on a server that is not
@@ -104,10 +104,10 @@ impl Pipeline {
         if self.tree.view().zxid() > version.zxid() {
             self.tree.rewind(version);
         }
-        self.lay_down(version.zxid(), mono);
+        self.end_term(version.zxid(), mono);
     }
 
-    fn lay_down(&mut self, last: Zxid, mono: Instant) {
+    fn end_term(&mut self, last: Zxid, mono: Instant) {
         if self.is_leading() {
             self.sessions.undo_after(last);
         }
@@ -136,7 +136,7 @@ impl Pipeline {
         self.is_mismatching = false;
         self.is_fuzzy = false;
         self.sessions.replace(std::iter::empty(), mono);
-        self.lay_down(last, mono);
+        self.end_term(last, mono);
         self.sessions.replace(sessions, mono);
         // The new state may include a local session whose upgrade was committed in the meantime.
         self.forget_local_where_global();

@@ -1,7 +1,10 @@
 //! Path validation (Apache's `PathUtils.validatePath`) and the parent lookups that precede it.
 
+/// The znode that holds the configuration.
+pub const CONFIG_PATH: &str = "/zookeeper/config";
+
 /// System znodes, which cannot be deleted (`DataTree.isSpecialPath`).
-const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
+const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 
 /// Whether `path` is well formed: it has a leading slash, no trailing slash, no empty, `.` or `..` component, and no
 /// unprintable character.

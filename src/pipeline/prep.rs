@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::acl::Verdicts;
+use super::path::CONFIG_PATH;
 use super::quota::Exceeded;
-use super::reconfig::CONFIG_PATH;
 use super::{Options, acl, path, quota};
 use crate::ids::SessionId;
 use crate::tree::ephemeral_type::{OwnerKind, TTL_MAX_MS};

@@ -191,15 +191,7 @@ impl<'a> Answer<'a> {
             }
             OpCode::GET_ACL => {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
-                let znode = self.find(&path).ok_or(ErrorCode::NO_NODE)?;
-                self.may(znode, Perms(Perms::READ.0 | Perms::ADMIN.0))?;
-                let entry = self.acl_of(znode);
-                if self.may(znode, Perms::ADMIN).is_ok() {
-                    entry.list.encode(out);
-                } else {
-                    acl::masked(entry).encode(out);
-                }
-                znode.stat().encode(out);
+                self.get_acl(&path, out)?;
             }
             OpCode::GET_ALL_CHILDREN_NUMBER => {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
@@ -246,6 +238,19 @@ impl<'a> Answer<'a> {
             OpCode::PING => {}
             other => panic!("{other} is not a read: it must not be passed to `answer`"),
         }
+        Ok(())
+    }
+
+    fn get_acl(&mut self, path: &str, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
+        let znode = self.find(path).ok_or(ErrorCode::NO_NODE)?;
+        self.may(znode, Perms(Perms::READ.0 | Perms::ADMIN.0))?;
+        let entry = self.acl_of(znode);
+        if self.may(znode, Perms::ADMIN).is_ok() {
+            entry.list.encode(out);
+        } else {
+            acl::masked(entry).encode(out);
+        }
+        znode.stat().encode(out);
         Ok(())
     }
 

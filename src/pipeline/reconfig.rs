@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::path::CONFIG_PATH;
 use super::prep::Prep;
 use super::{Done, Pipeline, Request, Sink, stat_of};
 use crate::ids::{ServerId, Zxid};
@@ -19,9 +20,6 @@ use crate::wire::op::OpCode;
 use crate::wire::request::ReconfigRequest;
 use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::txn::Txn;
-
-/// The znode that holds the configuration.
-pub const CONFIG_PATH: &str = "/zookeeper/config";
 
 /// The leader's view of the ensemble at the time of a `reconfig` request.
 #[derive(Clone, Debug)]

@@ -54,66 +54,63 @@ struct Counts {
 }
 
 /// Each request three ways: processed by a server alone; forwarded to a leader; and both servers' records followed.
-fn run(seed: u64, steps: usize, counts: &mut Counts) {
-    let options = Options { extended_types: true, enforce_quota: seed.is_multiple_of(2), ..Options::default() };
-    let mut dice = Dice::of_seed(seed);
-    let mut bench = Bench::with(options.clone());
-    bench.authenticate("bob:secret");
-    // Alone it would log create2 in a multi as it is.
-    bench.pipeline.ensemble = member();
-    let (mut of_bench, mut leader, mut of_leader) = (follower(&options), follower(&options), follower(&options));
-    for pipeline in [&mut of_bench, &mut leader, &mut of_leader] {
-        pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
-    }
-    leader.begin_epoch(Epoch(1), MONO);
-    let mut open = vec![(bench.session, ONE)];
-    let mut next_owner = 2;
-    for _ in 0..steps {
-        // One numbering for both, though the leader sometimes logs what the server alone does not.
-        bench.pipeline.zxid = leader.zxid();
-        if open.len() < 3 || dice.roll(100) == 0 {
-            let owner = Owner(next_owner);
-            next_owner += 1;
-            let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
-            let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
-            let created = bench.pipeline.create_session(NOW, MONO, 5000, owner, &mut sink);
-            open.push((created.session, owner));
-            let body = 5000_i32.to_be_bytes();
-            let (op, xid, session) = (OpCode::CREATE_SESSION, Xid(0), created.session);
-            let request = Request { session, xid, op, body: &body, identities: &[], owner };
-            let mut led = Vec::new();
-            let mut sink = Sink { log: &mut led, reply: &mut reply, changes: &mut changes };
-            assert!(leader.process_forwarded(NOW, MONO, &request, &mut sink).logged);
-            assert_eq!(led, log, "createSession");
-            for pipeline in [&mut of_bench, &mut of_leader] {
-                let followed = pipeline.follow(MONO, &log, &mut changes).expect("a record that can be followed");
-                assert_eq!(followed.created(), Some(created));
-            }
-            continue;
-        }
-        let (session, owner) = dice.pick(&open);
-        (bench.session, bench.owner) = (session, if dice.roll(200) == 0 { Owner(0) } else { owner });
-        let (op, body) = dice.request();
-        if read::is_read(op) {
-            continue;
-        }
-        counts.requests += 1;
+struct Servers {
+    bench: Bench,
+    leader: Pipeline,
+    of_bench: Pipeline,
+    of_leader: Pipeline,
+}
 
+impl Servers {
+    fn new(options: &Options) -> Self {
+        let mut bench = Bench::with(options.clone());
+        bench.authenticate("bob:secret");
+        // Alone it would log create2 in a multi as it is.
+        bench.pipeline.ensemble = member();
+        let (mut of_bench, mut leader, mut of_leader) = (follower(options), follower(options), follower(options));
+        for pipeline in [&mut of_bench, &mut leader, &mut of_leader] {
+            pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
+        }
+        leader.begin_epoch(Epoch(1), MONO);
+        Self { bench, leader, of_bench, of_leader }
+    }
+
+    fn open_session(&mut self, owner: Owner) -> SessionId {
+        let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
+        let created = self.bench.pipeline.create_session(NOW, MONO, 5000, owner, &mut sink);
+        let body = 5000_i32.to_be_bytes();
+        let (op, xid, session) = (OpCode::CREATE_SESSION, Xid(0), created.session);
+        let request = Request { session, xid, op, body: &body, identities: &[], owner };
+        let mut led = Vec::new();
+        let mut sink = Sink { log: &mut led, reply: &mut reply, changes: &mut changes };
+        assert!(self.leader.process_forwarded(NOW, MONO, &request, &mut sink).logged);
+        assert_eq!(led, log, "createSession");
+        for pipeline in [&mut self.of_bench, &mut self.of_leader] {
+            let followed = pipeline.follow(MONO, &log, &mut changes).expect("a record that can be followed");
+            assert_eq!(followed.created(), Some(created));
+        }
+        created.session
+    }
+
+    /// Sends one request of the bench's session all three ways, and compares the results.
+    fn send(&mut self, op: OpCode, body: &[u8], counts: &mut Counts) {
+        let session = self.bench.session;
         let bound_of_bench;
         let (mut led, mut nothing, mut led_changes) = (Vec::new(), Vec::new(), Vec::new());
         let forwarded = {
             let request = Request {
                 session,
-                xid: Xid(bench.xid + 1),
+                xid: Xid(self.bench.xid + 1),
                 op,
-                body: &body,
-                identities: &bench.identities,
-                owner: bench.owner,
+                body,
+                identities: &self.bench.identities,
+                owner: self.bench.owner,
             };
-            bound_of_bench = bench.pipeline.record_len_bound(&request);
-            assert_eq!(leader.record_len_bound(&request), bound_of_bench);
+            bound_of_bench = self.bench.pipeline.record_len_bound(&request);
+            assert_eq!(self.leader.record_len_bound(&request), bound_of_bench);
             let mut sink = Sink { log: &mut led, reply: &mut nothing, changes: &mut led_changes };
-            leader.process_forwarded(NOW, MONO, &request, &mut sink)
+            self.leader.process_forwarded(NOW, MONO, &request, &mut sink)
         };
         assert!(nothing.is_empty(), "the learner answers");
         assert_eq!(forwarded.logged, !led.is_empty());
@@ -121,26 +118,18 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
         assert_eq!(forwarded.logged, is_write, "{op}: every write ends in a transaction");
         assert!(led.len() <= bound_of_bench, "{op}: a record of {} bytes, not {bound_of_bench}", led.len());
 
-        let is_live = bench.pipeline.sessions().is_live(session);
-        let outcome = bench.send_bytes(op, &body);
-        let xid = Xid(bench.xid);
-        let create2s = if op == OpCode::MULTI { create2s_of(&body) } else { Vec::new() };
+        let is_live = self.bench.pipeline.sessions().is_live(session);
+        let outcome = self.bench.send_bytes(op, body);
+        let xid = Xid(self.bench.xid);
+        let create2s = if op == OpCode::MULTI { create2s_of(body) } else { Vec::new() };
         let awaiting = Awaiting { session, xid, refused: None, create2s };
-        assert!(outcome.log.len() <= bound_of_bench);
-        let ops = match TxnRecord::decode(&outcome.log).map(|record| record.txn) {
-            Err(_) | Ok(Txn::Error { .. }) => 0,
-            Ok(Txn::Multi(subs)) if subs.iter().any(|sub| sub.op == OpCode::ERROR) => 0,
-            Ok(Txn::Multi(subs)) => subs.len(),
-            Ok(_) => 1,
-        };
-        // A sequence number, a TTL, identities that prove nothing, and an entry said twice may be missing: not much else.
-        let slack = bound_of_bench - outcome.log.len();
-        assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
+        assert_bound_is_tight(op, &outcome.log, bound_of_bench);
         if outcome.done.logged {
             assert_eq!(led, outcome.log, "{op}");
             assert_same_changes(&led_changes, &outcome.changes);
             let (mut changes, mut answer) = (Vec::new(), Vec::new());
-            let followed = of_bench.follow(MONO, &outcome.log, &mut changes).expect("a record that can be followed");
+            let followed =
+                self.of_bench.follow(MONO, &outcome.log, &mut changes).expect("a record that can be followed");
             assert!(followed.digest_ok && awaiting.is_for(&followed.header));
             let answered = answer_of(&followed, &awaiting, &mut answer);
             assert_eq!((answered.err, answered.close), (outcome.done.err, outcome.done.close), "{op}");
@@ -154,7 +143,7 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
         }
         if forwarded.logged {
             let (mut changes, mut answer) = (Vec::new(), Vec::new());
-            let followed = of_leader.follow(MONO, &led, &mut changes).expect("a record that can be followed");
+            let followed = self.of_leader.follow(MONO, &led, &mut changes).expect("a record that can be followed");
             assert!(followed.digest_ok && awaiting.is_for(&followed.header));
             let answered = answer_of(&followed, &awaiting, &mut answer);
             if !outcome.done.logged {
@@ -162,27 +151,70 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
                 assert!(is_live || op == OpCode::CLOSE_SESSION);
                 assert_eq!(answered.err, outcome.done.err, "{op}");
                 // What the leader has logged beyond: a refusal, which changes nothing but the zxid.
-                of_bench.follow(MONO, &led, &mut changes).expect("a record that can be followed");
+                self.of_bench.follow(MONO, &led, &mut changes).expect("a record that can be followed");
                 let header = TxnRecord::decode(&led).expect("a record").header;
                 assert_eq!(header.op, OpCode::ERROR);
-                bench.pipeline.tree.apply(&header, &Txn::Error { err: answered.err }, &mut changes);
+                self.bench.pipeline.tree.apply(&header, &Txn::Error { err: answered.err }, &mut changes);
                 assert!(changes.is_empty());
             }
         }
-        if op == OpCode::CLOSE_SESSION {
-            open.retain(|(id, _)| *id != session);
-        }
-        let digest = bench.pipeline.view().digest();
-        for pipeline in [&of_bench, &leader, &of_leader] {
+        let digest = self.bench.pipeline.view().digest();
+        for pipeline in [&self.of_bench, &self.leader, &self.of_leader] {
             assert_eq!(pipeline.view().digest(), digest);
         }
     }
-    for pipeline in [&of_bench, &leader, &of_leader] {
-        assert_same_tree(bench.pipeline.view(), pipeline.view());
-        assert_eq!(sessions_of(pipeline), sessions_of(&bench.pipeline));
-        assert_eq!(pipeline.zxid(), leader.zxid());
-        assert_eq!(pipeline.digest_mismatches(), 0);
+
+    fn assert_same_state(&self) {
+        for pipeline in [&self.of_bench, &self.leader, &self.of_leader] {
+            assert_same_tree(self.bench.pipeline.view(), pipeline.view());
+            assert_eq!(sessions_of(pipeline), sessions_of(&self.bench.pipeline));
+            assert_eq!(pipeline.zxid(), self.leader.zxid());
+            assert_eq!(pipeline.digest_mismatches(), 0);
+        }
     }
+}
+
+fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
+    assert!(record.len() <= bound);
+    let ops = match TxnRecord::decode(record).map(|record| record.txn) {
+        Err(_) | Ok(Txn::Error { .. }) => 0,
+        Ok(Txn::Multi(subs)) if subs.iter().any(|sub| sub.op == OpCode::ERROR) => 0,
+        Ok(Txn::Multi(subs)) => subs.len(),
+        Ok(_) => 1,
+    };
+    // A sequence number, a TTL, identities that prove nothing, and an entry said twice may be missing: not much else.
+    let slack = bound - record.len();
+    assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
+}
+
+fn run(seed: u64, steps: usize, counts: &mut Counts) {
+    let options = Options { extended_types: true, enforce_quota: seed.is_multiple_of(2), ..Options::default() };
+    let mut dice = Dice::of_seed(seed);
+    let mut servers = Servers::new(&options);
+    let mut open = vec![(servers.bench.session, ONE)];
+    let mut next_owner = 2;
+    for _ in 0..steps {
+        // One numbering for both, though the leader sometimes logs what the server alone does not.
+        servers.bench.pipeline.zxid = servers.leader.zxid();
+        if open.len() < 3 || dice.roll(100) == 0 {
+            let owner = Owner(next_owner);
+            next_owner += 1;
+            open.push((servers.open_session(owner), owner));
+            continue;
+        }
+        let (session, owner) = dice.pick(&open);
+        (servers.bench.session, servers.bench.owner) = (session, if dice.roll(200) == 0 { Owner(0) } else { owner });
+        let (op, body) = dice.request();
+        if read::is_read(op) {
+            continue;
+        }
+        counts.requests += 1;
+        servers.send(op, &body, counts);
+        if op == OpCode::CLOSE_SESSION {
+            open.retain(|(id, _)| *id != session);
+        }
+    }
+    servers.assert_same_state();
 }
 
 #[test]

@@ -117,6 +117,11 @@ fn what_apache_logs_and_answers() {
     }
     assert_eq!(leader.view().digest(), follower.view().digest());
     assert_eq!(follower.digest_mismatches(), 0);
+    assert_every_write_is_covered(&seen);
+}
+
+/// `seen` has the operation of each transaction, and that of the request which caused it.
+fn assert_every_write_is_covered(seen: &BTreeMap<(OpCode, OpCode), u32>) {
     for op in [
         OpCode::CREATE,
         OpCode::CREATE2,

@@ -209,7 +209,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
 }
 
 /// A version that a leader has cut, and what was true then.
-struct Cut {
+struct Checkpoint {
     version: Version,
     sessions: Vec<(SessionId, i32)>,
     /// Records until then.
@@ -228,7 +228,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
     let mut next_owner = 2;
     let mut records: Vec<Vec<u8>> = Vec::new();
     let mut followed = 0;
-    let mut cuts: VecDeque<Cut> = VecDeque::new();
+    let mut cuts: VecDeque<Checkpoint> = VecDeque::new();
     for step in 0..1500 {
         if open.len() < 4 || dice.roll(20) == 0 {
             let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
@@ -250,7 +250,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
         }
         if dice.roll(15) == 0 {
             let version = bench.pipeline.cut();
-            cuts.push_back(Cut { version, sessions: sessions_of(&bench.pipeline), records: records.len() });
+            cuts.push_back(Checkpoint { version, sessions: sessions_of(&bench.pipeline), records: records.len() });
         }
         if cuts.len() > 6 {
             // The oldest is committed.
