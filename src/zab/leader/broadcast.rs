@@ -38,7 +38,8 @@ pub(super) struct PendingSync {
 }
 
 impl Leader {
-    /// Whether more proposals may be made now. At the bound the caller holds its clients back until something commits.
+    /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. A caller that
+    /// keeps proposing without room makes the leader step down at twice these limits.
     pub fn has_room(&self) -> bool {
         self.outstanding.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX
     }

@@ -22,7 +22,7 @@
 use bytes::Bytes;
 
 use super::broadcast::Proposal;
-use super::link::{Link, Stage};
+use super::link::{Handshake, Link};
 use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::Zxid;
 use crate::time::Instant;
@@ -50,7 +50,7 @@ impl Leader {
         link.is_installing = sign.zxid == INSTALLING;
         let (is_waiting, is_installing) = (link.is_waiting, link.is_installing);
         let untaken = self.proposed_bytes - link.taken_bytes;
-        let has_new_leader = matches!(link.stage, Stage::Paused | Stage::AwaitNewLeaderAck);
+        let has_new_leader = matches!(link.stage, Handshake::Paused | Handshake::AwaitNewLeaderAck);
         if is_waiting || has_new_leader && untaken < UNTAKEN_BYTES_MAX {
             self.sync_progress(now, id);
         }
@@ -69,7 +69,7 @@ impl Leader {
 
     /// The zxid after which the log must be kept for learners that are catching up, or `None` if there are none.
     pub fn log_needed(&self) -> Option<Zxid> {
-        let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Stage::Paused;
+        let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Handshake::Paused;
         self.links.values().filter(needs_log).map(|link| link.taken).min()
     }
 
@@ -99,8 +99,8 @@ impl Leader {
         self.note_sent(id, sent);
         self.assert_is_committed(history);
         match self.links.get(&id).map(|link| link.stage) {
-            Some(Stage::Resuming) => {
-                self.go_live(id, Stage::AwaitStart);
+            Some(Handshake::Resuming) => {
+                self.go_live(id, Handshake::AwaitStart);
                 self.up_to_date(self.now, id);
             }
             _ => self.send_new_leader(id),
@@ -134,17 +134,17 @@ impl Leader {
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {
-            return self.go_live(id, Stage::AwaitNewLeaderAck);
+            return self.go_live(id, Handshake::AwaitNewLeaderAck);
         }
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.stage = Stage::Paused;
+        link.stage = Handshake::Paused;
         link.taken_bytes = self.proposed_bytes;
     }
 
     /// A paused learner has acknowledged NEWLEADER.
     pub(super) fn resume(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.stage = Stage::Resuming;
+        link.stage = Handshake::Resuming;
         link.is_installing = false;
         self.catch_up(id, history);
     }
@@ -152,7 +152,7 @@ impl Leader {
     /// Called when a reconfiguration is activated. Paused learners would receive it as history, and would not activate
     /// it.
     pub(super) fn close_paused(&mut self) {
-        for id in [self.links_in(Stage::Paused), self.links_in(Stage::Resuming)].concat() {
+        for id in [self.links_in(Handshake::Paused), self.links_in(Handshake::Resuming)].concat() {
             self.close(
                 id,
                 "the ensemble was reconfigured while this learner was synchronizing; it can reconnect".to_owned(),
@@ -161,7 +161,7 @@ impl Leader {
     }
 
     /// Sends the uncommitted proposals to a learner that has all committed records, and switches it to live traffic.
-    fn go_live(&mut self, id: LinkId, stage: Stage) {
+    fn go_live(&mut self, id: LinkId, stage: Handshake) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = stage;
         link.taken_bytes = self.proposed_bytes;

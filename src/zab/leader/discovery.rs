@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::link::Stage;
+use super::link::Handshake;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId, Summary};
 use crate::ids::{Epoch, HistoryId, ServerId, Zxid};
 use crate::time::Instant;
@@ -20,30 +20,7 @@ impl Leader {
             kind => return Err(format!("the first packet is {kind:?}, neither FOLLOWERINFO nor OBSERVERINFO")),
         };
         let info = LearnerInfo::decode(packet.data.as_deref());
-        let Some(server) = info.server else {
-            return Err("the learner sent no server id; servers older than 3.4 cannot join".to_owned());
-        };
-        if info.protocol < PROTOCOL_VERSION {
-            return Err(format!(
-                "server {} speaks protocol {:#x}, before ZAB 1.0; upgrade it to 3.4 or later first",
-                server.0, info.protocol
-            ));
-        }
-        if info.config_version > self.options.membership.version {
-            return Err(format!(
-                "server {} has a later configuration ({:x}) than the leader ({:x})",
-                server.0, info.config_version, self.options.membership.version
-            ));
-        }
-        if server == self.options.my_id {
-            return Err(format!("server {} is the leader itself: two servers have the same myid", server.0));
-        }
-        if !self.options.is_member(server) && self.options.strangers == Strangers::Refused {
-            let id = server.0;
-            return Err(format!(
-                "server {id} is not in the configuration: add server.{id} on all servers, or set zoo.quorum.acceptUnknown=true to allow it"
-            ));
-        }
+        let server = self.check_learner(&info)?;
         let accepted = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || accepted >= EPOCH_MAX {
             return Err(format!("server {} reports the invalid epoch {:#x}", server.0, accepted.0));
@@ -52,7 +29,7 @@ impl Leader {
             return Ok(());
         }
         // The server has abandoned any older link.
-        let old = self.links.iter().find(|(_, link)| link.stage > Stage::Greeting && link.server == server);
+        let old = self.links.iter().find(|(_, link)| link.stage > Handshake::Greeting && link.server == server);
         if let Some(old) = old.map(|(old, _)| *old) {
             self.close(old, format!("server {} reconnected", server.0));
         }
@@ -63,7 +40,7 @@ impl Leader {
             Self::check_leap(server, accepted, self.own_epoch)?;
         }
         let link = self.links.get_mut(&id).expect("packet() has found it");
-        (link.server, link.observer, link.stage, link.accepted) = (server, observer, Stage::AwaitEpoch, accepted);
+        (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
         if info.ends_in_steps {
             self.ending_in_steps.insert(server);
         } else {
@@ -93,6 +70,35 @@ impl Leader {
             self.say_epoch(now, id);
         }
         Ok(())
+    }
+
+    /// Returns the id of a learner that may join, or the reason for rejecting it.
+    fn check_learner(&self, info: &LearnerInfo) -> Result<ServerId, String> {
+        let Some(server) = info.server else {
+            return Err("the learner sent no server id; servers older than 3.4 cannot join".to_owned());
+        };
+        if info.protocol < PROTOCOL_VERSION {
+            return Err(format!(
+                "server {} speaks protocol {:#x}, before ZAB 1.0; upgrade it to 3.4 or later first",
+                server.0, info.protocol
+            ));
+        }
+        if info.config_version > self.options.membership.version {
+            return Err(format!(
+                "server {} has a later configuration ({:x}) than the leader ({:x})",
+                server.0, info.config_version, self.options.membership.version
+            ));
+        }
+        if server == self.options.my_id {
+            return Err(format!("server {} is the leader itself: two servers have the same myid", server.0));
+        }
+        if !self.options.is_member(server) && self.options.strangers == Strangers::Refused {
+            let id = server.0;
+            return Err(format!(
+                "server {id} is not in the configuration: add server.{id} on all servers, or set zoo.quorum.acceptUnknown=true to allow it"
+            ));
+        }
+        Ok(server)
     }
 
     /// A leader whose history has no id yet takes that of a member: an Apache server or an earlier release may have led in between. A new
@@ -126,7 +132,7 @@ impl Leader {
         self.phase = LeaderPhase::CollectingAcks;
         self.phase_deadline = now + self.options.init_timeout();
         self.electing.insert(self.options.my_id);
-        let waiting: Vec<_> = self.links_in(Stage::AwaitEpoch);
+        let waiting: Vec<_> = self.links_in(Handshake::AwaitEpoch);
         for id in waiting {
             self.say_epoch(now, id);
         }
@@ -139,7 +145,7 @@ impl Leader {
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
         let deadline = now + self.options.init_timeout();
         if let Some(link) = self.links.get_mut(&id) {
-            link.stage = Stage::AwaitAckEpoch;
+            link.stage = Handshake::AwaitAckEpoch;
             link.deadline = deadline;
         }
     }
@@ -164,7 +170,7 @@ impl Leader {
             self.synchronise(now, id, history);
             return Ok(());
         }
-        link.stage = Stage::AwaitEpochQuorum;
+        link.stage = Handshake::AwaitEpochQuorum;
         // -1 means that the learner does not count: it accepted this epoch before, perhaps from another leader.
         let theirs = u32::try_from(current).ok().map(|current| Summary { current: Epoch(current), last: packet.zxid });
         let ahead = theirs.filter(|theirs| *theirs > self.summary);
@@ -173,7 +179,7 @@ impl Leader {
             promised.insert(server);
         }
         if self.try_finish_election(now) {
-            for id in self.links_in(Stage::AwaitEpochQuorum) {
+            for id in self.links_in(Handshake::AwaitEpochQuorum) {
                 self.synchronise(now, id, history);
             }
         } else if let Some(theirs) = ahead {
@@ -247,11 +253,11 @@ impl Leader {
         }
         link.deadline = deadline;
         link.alive_until_tick = link.alive_until_tick.max(alive);
-        if link.stage == Stage::Paused {
+        if link.stage == Handshake::Paused {
             self.resume(id, history);
             return Ok(());
         }
-        link.stage = Stage::AwaitStart;
+        link.stage = Handshake::AwaitStart;
         let (server, observer) = (link.server, link.observer);
         self.acks_changed = true;
         if self.phase == LeaderPhase::Established {
@@ -276,7 +282,7 @@ impl Leader {
         if self.retires_at_tick.is_none() {
             self.act(LeaderAction::Established { epoch: self.epoch });
         }
-        for id in self.links_in(Stage::AwaitStart) {
+        for id in self.links_in(Handshake::AwaitStart) {
             self.up_to_date(now, id);
         }
         if self.retires_at_tick.is_none() {
@@ -292,7 +298,7 @@ impl Leader {
         self.send(id, QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
         let deadline = now + self.sync_timeout;
         if let Some(link) = self.links.get_mut(&id) {
-            link.stage = Stage::Serving;
+            link.stage = Handshake::Serving;
             link.deadline = deadline;
             link.heard = now;
         }
@@ -310,7 +316,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn links_in(&self, stage: Stage) -> Vec<LinkId> {
+    pub(super) fn links_in(&self, stage: Handshake) -> Vec<LinkId> {
         self.links.iter().filter(|(_, link)| link.stage == stage).map(|(id, _)| *id).collect()
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::link::{Link, Stage};
+use super::link::{Handshake, Link};
 use super::{Leader, LeaderPhase, LinkId};
 use crate::ids::ServerId;
 use crate::time::Instant;
@@ -54,7 +54,7 @@ impl Leader {
     /// `initLimit`.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
         // Ignore untrusted non-members: clients do not depend on them, and anybody can connect as one.
-        let counts = |link: &&Link| link.held.is_some() || link.stage > Stage::Greeting && !self.is_limited(link);
+        let counts = |link: &&Link| link.held.is_some() || link.stage > Handshake::Greeting && !self.is_limited(link);
         let said = || self.links.values().filter(counts).map(|link| link.key);
         let is_any = |key| said().any(|said| said == key);
         if own == KeyUse::Unable || is_any(KeyUse::Unable) {
@@ -119,7 +119,7 @@ impl Leader {
         for (id, packet) in waiting {
             let server = LearnerInfo::decode(packet.data.as_deref()).server;
             let has_come_again = |(other, link): (&LinkId, &Link)| {
-                *other > id && link.stage > Stage::Greeting && Some(link.server) == server
+                *other > id && link.stage > Handshake::Greeting && Some(link.server) == server
             };
             let admitted = if !self.links.contains_key(&id) {
                 Ok(())
@@ -143,6 +143,6 @@ impl Leader {
 impl Link {
     /// Whether the server has sent its id, even if it still waits to join.
     fn has_said_who(&self) -> bool {
-        self.stage > Stage::Greeting || self.held.is_some()
+        self.stage > Handshake::Greeting || self.held.is_some()
     }
 }

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use super::link::Stage;
+use super::link::Handshake;
 use super::{Leader, LeaderPhase};
 use crate::ids::SessionId;
 use crate::time::Instant;
@@ -61,7 +61,7 @@ impl Leader {
         let quarter_tick = self.half_tick / 2;
         let covers = |round: Option<Instant>, asked: Instant| round.is_some_and(|round| asked <= round + quarter_tick);
         let confirmed_at = self.rounds.confirmed_at;
-        for id in self.links_in(Stage::Serving) {
+        for id in self.links_in(Handshake::Serving) {
             while let Some(link) = self.links.get_mut(&id)
                 && link.questions.pop_front_if(|asked| covers(confirmed_at, *asked)).is_some()
             {

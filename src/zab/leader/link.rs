@@ -15,7 +15,7 @@ const PINGS_MAX: usize = 1024;
 
 /// Handshake progress. The `zab` module documentation lists what each step waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Stage {
+pub(super) enum Handshake {
     /// Waiting for the first packet, FOLLOWERINFO or OBSERVERINFO.
     Greeting,
     /// The learner has sent its id. The epoch is not yet chosen and saved, or the learner has accepted a later one.
@@ -40,7 +40,7 @@ pub(super) enum Stage {
 
 #[derive(Debug)]
 pub(super) struct Link {
-    pub(super) stage: Stage,
+    pub(super) stage: Handshake,
     pub(super) server: ServerId,
     pub(super) observer: bool,
     /// The learner has acknowledged UPTODATE, so its history has every write that it ever acknowledged.
@@ -87,7 +87,7 @@ pub(super) struct Link {
 impl Link {
     pub(super) const fn new(deadline: Instant, alive_until_tick: u64) -> Self {
         Self {
-            stage: Stage::Greeting,
+            stage: Handshake::Greeting,
             server: ServerId(-1),
             observer: false,
             is_proven: false,
@@ -115,7 +115,7 @@ impl Link {
 
     /// Builds a ping for `round`, unless too many are unanswered. `proposed_bytes` is the total proposed so far.
     pub(super) fn ping(&mut self, round: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
-        if self.stage != Stage::Serving || self.pings.len() >= PINGS_MAX {
+        if self.stage != Handshake::Serving || self.pings.len() >= PINGS_MAX {
             return None;
         }
         self.pings.push_back((round, proposed_bytes));
@@ -135,27 +135,27 @@ impl Link {
 
     /// Whether the learner is a synchronized follower, not an observer.
     pub(super) fn is_following(&self) -> bool {
-        self.stage == Stage::Serving && !self.observer
+        self.stage == Handshake::Serving && !self.observer
     }
 
     /// Whether it is sent committed history piece by piece.
     pub(super) const fn is_catching_up(&self) -> bool {
-        matches!(self.stage, Stage::CatchingUp | Stage::Resuming)
+        matches!(self.stage, Handshake::CatchingUp | Handshake::Resuming)
     }
 
     /// Whether live proposals, commits and informs go to it: from NEWLEADER on, or from the end of the pause after it.
     pub(super) fn is_forwarding(&self) -> bool {
-        self.stage >= Stage::AwaitNewLeaderAck
+        self.stage >= Handshake::AwaitNewLeaderAck
     }
 
     /// Whether the link waits for other servers. The phase's deadline then applies instead of the link's.
     pub(super) fn waits_for_others(&self) -> bool {
-        matches!(self.stage, Stage::AwaitEpoch | Stage::AwaitEpochQuorum | Stage::AwaitStart)
+        matches!(self.stage, Handshake::AwaitEpoch | Handshake::AwaitEpochQuorum | Handshake::AwaitStart)
     }
 
     /// Whether its acks count.
     pub(super) fn has_joined(&self) -> bool {
-        self.stage >= Stage::AwaitStart
+        self.stage >= Handshake::AwaitStart
     }
 }
 

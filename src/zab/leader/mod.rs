@@ -41,7 +41,7 @@ use self::broadcast::PendingSync;
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
 use self::lease::Rounds;
-use self::link::{Link, Stage};
+use self::link::{Handshake, Link};
 use self::reconfig::Unsaved;
 pub use self::strangers::LearnerRank;
 use super::{History, LinkId, Options, next_action};
@@ -60,8 +60,8 @@ use crate::wire::quorum::{
 /// seen to close. At the limit, the least trusted link is closed.
 pub const LINKS_MAX: usize = 512;
 
-/// Maximum number of uncommitted proposals. The caller should check [`Leader::has_room`] before proposing. At twice
-/// this number the leader steps down, because its learners do not keep up.
+/// The number of uncommitted proposals at which [`Leader::has_room`] turns false. At twice this number the leader steps
+/// down, because its learners do not keep up.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 
 /// Maximum bytes of uncommitted proposals, enforced like `OUTSTANDING_MAX`.
@@ -370,7 +370,8 @@ impl Leader {
     pub fn sync_progress(&mut self, now: Instant, link: LinkId) {
         let deadline = now + self.options.init_timeout();
         let alive = self.tick + u64::from(self.options.init_limit);
-        let is_synchronising = |link: &&mut Link| (Stage::CatchingUp..=Stage::AwaitNewLeaderAck).contains(&link.stage);
+        let is_synchronising =
+            |link: &&mut Link| (Handshake::CatchingUp..=Handshake::AwaitNewLeaderAck).contains(&link.stage);
         let Some(link) = self.links.get_mut(&link).filter(is_synchronising) else { return };
         link.deadline = deadline;
         link.alive_until_tick = link.alive_until_tick.max(alive);
@@ -386,23 +387,25 @@ impl Leader {
         self.now = now;
         let Some(link) = self.links.get(&id) else { return };
         let result = match link.stage {
-            Stage::Greeting => self.greeting(now, id, &packet),
-            Stage::AwaitAckEpoch => self.ack_epoch(now, id, &packet, history),
-            Stage::CatchingUp | Stage::Paused | Stage::Resuming | Stage::AwaitNewLeaderAck
+            Handshake::Greeting => self.greeting(now, id, &packet),
+            Handshake::AwaitAckEpoch => self.ack_epoch(now, id, &packet, history),
+            Handshake::CatchingUp | Handshake::Paused | Handshake::Resuming | Handshake::AwaitNewLeaderAck
                 if packet.kind == PacketType::PING =>
             {
                 self.sign_of_life(now, id, &packet, history);
                 Ok(())
             }
-            Stage::Paused | Stage::AwaitNewLeaderAck => self.first_ack(now, id, &packet, history),
-            Stage::Resuming | Stage::AwaitStart if packet.kind == PacketType::ACK => {
+            Handshake::Paused | Handshake::AwaitNewLeaderAck => self.first_ack(now, id, &packet, history),
+            Handshake::Resuming | Handshake::AwaitStart if packet.kind == PacketType::ACK => {
                 self.ack(id, packet.zxid);
                 Ok(())
             }
-            Stage::Serving => self.serve(now, id, packet),
-            Stage::AwaitEpoch | Stage::AwaitEpochQuorum | Stage::CatchingUp | Stage::Resuming | Stage::AwaitStart => {
-                Err(format!("unexpected packet {:?}", packet.kind))
-            }
+            Handshake::Serving => self.serve(now, id, packet),
+            Handshake::AwaitEpoch
+            | Handshake::AwaitEpochQuorum
+            | Handshake::CatchingUp
+            | Handshake::Resuming
+            | Handshake::AwaitStart => Err(format!("unexpected packet {:?}", packet.kind)),
         };
         if let Err(why) = result {
             self.close(id, why);
@@ -451,7 +454,7 @@ impl Leader {
 
     /// The answer to [`LeaderAction::Revalidate`].
     pub fn revalidated(&mut self, link: LinkId, session: SessionId, valid: bool) {
-        if let Some(entry) = self.links.get_mut(&link).filter(|link| link.stage == Stage::Serving) {
+        if let Some(entry) = self.links.get_mut(&link).filter(|link| link.stage == Handshake::Serving) {
             if valid {
                 // The session is back, and the next ping would close its new connection.
                 entry.moved.retain(|moved| *moved != session);
@@ -522,7 +525,7 @@ impl Leader {
         if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
             return;
         }
-        let waiting = |link: &&Link| link.stage == Stage::AwaitEpoch && link.accepted > self.epoch;
+        let waiting = |link: &&Link| link.stage == Handshake::AwaitEpoch && link.accepted > self.epoch;
         if let Some(Link { server, accepted, .. }) = self.links.values().find(waiting) {
             let (server, accepted, epoch) = (server.0, accepted.0, self.epoch.0);
             self.step_down(format!(
@@ -600,7 +603,7 @@ impl Leader {
         let others = self
             .links
             .values()
-            .filter(|link| link.stage == Stage::Serving && !link.observer && self.tick <= link.alive_until_tick);
+            .filter(|link| link.stage == Handshake::Serving && !link.observer && self.tick <= link.alive_until_tick);
         let others: Vec<_> = others.map(|link| link.server).collect();
         self.phase == LeaderPhase::Established
             && self.reconfiguration.is_none()
@@ -635,11 +638,11 @@ impl Leader {
 
     /// All learners that have sent their id.
     pub fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
-        self.links.iter().filter(|(_, link)| link.stage > Stage::Greeting).map(|(id, link)| LearnerStatus {
+        self.links.iter().filter(|(_, link)| link.stage > Handshake::Greeting).map(|(id, link)| LearnerStatus {
             link: *id,
             server: link.server,
             observer: link.observer,
-            synced: link.stage == Stage::Serving,
+            synced: link.stage == Handshake::Serving,
             acked: link.acked,
             requests: link.requests,
         })

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::link::Handshake;
 use super::link::Link;
-use super::link::Stage;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
@@ -147,7 +147,7 @@ impl Leader {
 
     /// Steps down after a handover once all learners have left, which shows that they know the new leader.
     pub(super) fn retire_if_alone(&mut self) {
-        let is_alone = || self.links.values().all(|link| link.stage < Stage::Serving);
+        let is_alone = || self.links.values().all(|link| link.stage < Handshake::Serving);
         if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_alone() {
             self.step_down("the ensemble was reconfigured: another server leads".to_owned());
         }

@@ -4,7 +4,7 @@
 //! neither lock out a member nor use unbounded memory. So when there are too many connections, the leader closes the
 //! oldest unidentified one, or else the oldest stranger's.
 
-use super::link::{Link, Stage};
+use super::link::{Handshake, Link};
 use super::{LINK_BYTES_MAX, Leader, LinkId};
 use crate::ids::ServerId;
 use crate::time::Instant;
@@ -29,9 +29,9 @@ impl Leader {
     pub fn rank(&self, link: LinkId) -> LearnerRank {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
-            Some(link) if link.stage > Stage::Greeting && !self.is_limited(link) => LearnerRank::Observer,
+            Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
             // The learner already has the snapshot, and times out unless the rest arrives soon.
-            Some(link) if link.stage == Stage::Resuming => LearnerRank::Observer,
+            Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
     }
@@ -50,13 +50,14 @@ impl Leader {
     /// if it was active within the last tick.
     pub fn present(&self, now: Instant, server: ServerId) -> Option<(LinkId, bool)> {
         let tick = 2 * self.half_tick;
-        let (id, link) = self.links.iter().find(|(_, link)| link.stage > Stage::Greeting && link.server == server)?;
-        let follows = link.stage == Stage::Serving;
+        let (id, link) =
+            self.links.iter().find(|(_, link)| link.stage > Handshake::Greeting && link.server == server)?;
+        let follows = link.stage == Handshake::Serving;
         (!follows || now.since(link.heard) <= tick).then_some((*id, follows))
     }
 
     fn is_stranger(&self, link: &Link) -> bool {
-        link.stage > Stage::Greeting && !self.options.is_member(link.server)
+        link.stage > Handshake::Greeting && !self.options.is_member(link.server)
     }
 
     /// Whether the server on this link is a stranger and the operator does not trust strangers.
@@ -68,7 +69,7 @@ impl Leader {
     pub(super) fn make_room_for_link(&mut self) -> bool {
         let oldest =
             |is_wanted: &dyn Fn(&Link) -> bool| self.links.iter().find(|(_, link)| is_wanted(link)).map(|(id, _)| *id);
-        let silent = oldest(&|link: &Link| link.stage == Stage::Greeting);
+        let silent = oldest(&|link: &Link| link.stage == Handshake::Greeting);
         let Some(link) = silent.or_else(|| oldest(&|link: &Link| self.is_stranger(link))) else { return false };
         self.close(link, "too many connections, and this is the oldest one not from a member".to_owned());
         true

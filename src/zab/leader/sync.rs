@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::link::Stage;
+use super::link::Handshake;
 use super::{Leader, LeaderAction, LinkId};
 use crate::ids::Zxid;
 use crate::time::Instant;
@@ -81,7 +81,7 @@ impl Leader {
         let last_processed = history.last_processed();
         let deadline = now + self.options.init_timeout();
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.stage = Stage::CatchingUp;
+        link.stage = Handshake::CatchingUp;
         link.deadline = deadline;
         link.taken = last_processed;
         let peer = link.peer_last;
