@@ -9,11 +9,11 @@ use std::fmt::{Display, Write};
 
 use super::absent;
 use super::figures::{Counter, Latency, Measure, Tally};
+use super::four_letter::Word;
 use super::java;
 use super::keyed::Keyed;
-use super::status::{ConnectionStatus, Mode, ResponseBytes, Status};
+use super::status::{ConnectionStatus, EnsembleStatus, Mode, ResponseBytes, Status};
 use super::version::full_version;
-use super::word::Word;
 use crate::ids::{ServerId, SessionId};
 use crate::latency::{Histogram, Stage};
 use crate::wire::op::OpCode;
@@ -365,32 +365,7 @@ fn mntr(out: &mut String, status: &Status) {
     tell("version", &full_version());
     tell("server_state", &server.mode.name());
     if let Some(ensemble) = &status.ensemble {
-        if let Some(doing) = server.mode.peer_state() {
-            tell("peer_state", &doing);
-        }
-        tell("quorum_size", &ensemble.quorum_size);
-        if let Some(master) = ensemble.observer_master {
-            tell("observer_master_id", &master);
-        }
-        tell("looking_count", &ensemble.elections);
-        // Only a leader commits.
-        tell("commit_count", &ensemble.leader.map_or(0, |_| ensemble.commits));
-        if let Some(leader) = ensemble.leader {
-            tell("learners", &leader.learners);
-            tell("synced_followers", &leader.synced_followers);
-            tell("synced_non_voting_followers", &0);
-            tell("synced_observers", &leader.synced_observers);
-            tell("pending_syncs", &leader.pending_syncs);
-            tell("leader_uptime", &leader.uptime_ms);
-            let [last, min, max] = leader.proposal_sizes();
-            tell("last_proposal_size", &last);
-            tell("min_proposal_size", &min);
-            tell("max_proposal_size", &max);
-            // Not an Apache metric. The closest equivalent there is a queue length.
-            for (learner, lag) in &ensemble.lags {
-                tell(&format!("{learner}_learner_lag"), lag);
-            }
-        }
+        mntr_ensemble(&mut tell, &server.mode, ensemble);
     } else {
         tell("looking_count", &0);
         tell("commit_count", &0);
@@ -453,6 +428,35 @@ fn mntr(out: &mut String, status: &Status) {
     }
     for (name, values) in monitor.operations.iter() {
         microseconds(out, format_args!("op_{name}_latency"), Some(values));
+    }
+}
+
+fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemble: &EnsembleStatus) {
+    if let Some(doing) = mode.peer_state() {
+        tell("peer_state", &doing);
+    }
+    tell("quorum_size", &ensemble.quorum_size);
+    if let Some(master) = ensemble.observer_master {
+        tell("observer_master_id", &master);
+    }
+    tell("looking_count", &ensemble.elections);
+    // Only a leader commits.
+    tell("commit_count", &ensemble.leader.map_or(0, |_| ensemble.commits));
+    if let Some(leader) = ensemble.leader {
+        tell("learners", &leader.learners);
+        tell("synced_followers", &leader.synced_followers);
+        tell("synced_non_voting_followers", &0);
+        tell("synced_observers", &leader.synced_observers);
+        tell("pending_syncs", &leader.pending_syncs);
+        tell("leader_uptime", &leader.uptime_ms);
+        let [last, min, max] = leader.proposal_sizes();
+        tell("last_proposal_size", &last);
+        tell("min_proposal_size", &min);
+        tell("max_proposal_size", &max);
+        // Not an Apache metric. The closest equivalent there is a queue length.
+        for (learner, lag) in &ensemble.lags {
+            tell(&format!("{learner}_learner_lag"), lag);
+        }
     }
 }
 

@@ -7,13 +7,13 @@
 mod absent;
 mod answer;
 pub mod figures;
+pub mod four_letter;
 mod java;
 pub mod keyed;
 pub mod status;
 pub mod version;
-pub mod word;
 
 pub use answer::{answer, answer_not_allowed, answer_not_serving, needs};
+pub use four_letter::{Whitelist, Word};
 pub use java::iso_time;
 pub use status::Status;
-pub use word::{Whitelist, Word};

@@ -304,7 +304,7 @@ pub struct ShardOptions {
     /// How long closing a connection or stopping the server may take.
     pub drain_timeout: Duration,
     /// The allowed four-letter commands.
-    pub words: admin::word::Whitelist,
+    pub words: admin::four_letter::Whitelist,
     /// Information for `conf`, `envi` and other commands.
     pub about: Arc<About>,
 }

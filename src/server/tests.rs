@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::embedded::{ZookeeperServer, free_ports};
 use super::node::{Server, ServerFailed};
 use super::options::{EnsembleOptions, Options};
-use crate::admin::word::Whitelist;
+use crate::admin::four_letter::Whitelist;
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::quorum::{HostPort, Member, Membership, PeerAddress, PeerType, Quorums};
 use crate::rt::clock;

@@ -17,11 +17,11 @@
 //! - The counters match the stored words.
 
 mod paths;
+mod small_vec;
 mod watchers;
-mod words;
 
-use self::paths::{PathSlot, Paths, Place};
-use self::words::Words;
+use self::paths::{IndexEntry, PathSlot, Paths};
+use self::small_vec::SmallVec32;
 use crate::wire::watch_event::EventType;
 
 /// A connection, identified by a slot number that the server assigns. A closed connection must be
@@ -182,7 +182,7 @@ pub struct WatchTable {
 #[derive(Clone, Debug, Default)]
 struct Left {
     /// Every watched slot. May also contain duplicates and stale slots.
-    slots: Words,
+    slots: SmallVec32,
     /// The number of slots actually watched.
     live: u32,
     /// The long path bytes of those slots.
@@ -300,7 +300,7 @@ impl WatchTable {
 
     /// Removes a watcher's watches of type `kind` at `path`. Returns false if there were none.
     pub fn remove(&mut self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
-        let Some(Place { slot, .. }) = self.paths.find(path) else { return false };
+        let Some(IndexEntry { slot, .. }) = self.paths.find(path) else { return false };
         let before = self.paths.watchers(slot).modes(watcher);
         let removed = before & kind.modes();
         if removed != 0 {
@@ -396,7 +396,7 @@ impl WatchTable {
     }
 
     /// Removes the one-shot modes `spent` from the notified watchers of a path.
-    fn spend(&mut self, place: Place, hearing: &[u32], spent: Modes) {
+    fn spend(&mut self, place: IndexEntry, hearing: &[u32], spent: Modes) {
         let slot = place.slot;
         for watcher in hearing {
             let watcher = Watcher(*watcher);
@@ -435,7 +435,7 @@ impl WatchTable {
             self.long_bytes -= long_bytes(path);
         }
         if left.live == 0 {
-            left.slots = Words::NONE;
+            left.slots = SmallVec32::NONE;
         }
     }
 

@@ -25,7 +25,7 @@ struct Entry {
 
 /// An entry of the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Place {
+pub(super) struct IndexEntry {
     pub(super) slot: PathSlot,
     /// The hash of the slot's path.
     hash: u32,
@@ -33,7 +33,7 @@ pub(super) struct Place {
 
 /// Marks a free index entry.
 const NO_SLOT: PathSlot = PathSlot(u32::MAX);
-const FREE: Place = Place { slot: NO_SLOT, hash: 0 };
+const FREE: IndexEntry = IndexEntry { slot: NO_SLOT, hash: 0 };
 /// Bytes of a path that are hashed at once.
 const BLOCK: usize = 256;
 /// The index does not shrink below this length.
@@ -45,7 +45,7 @@ pub(super) struct Paths {
     entries: Vec<Entry>,
     reusable: Vec<PathSlot>,
     /// Its length is a power of two or zero.
-    index: Vec<Place>,
+    index: Vec<IndexEntry>,
 }
 
 impl Paths {
@@ -104,11 +104,11 @@ impl Paths {
     }
 
     /// The index entry of `path`, if it is watched.
-    pub(super) fn find(&self, path: &str) -> Option<Place> {
+    pub(super) fn find(&self, path: &str) -> Option<IndexEntry> {
         if self.index.is_empty() { None } else { self.find_hashed(path, self.hash(path)) }
     }
 
-    fn find_hashed(&self, path: &str, hash: u32) -> Option<Place> {
+    fn find_hashed(&self, path: &str, hash: u32) -> Option<IndexEntry> {
         let mask = self.index.len() - 1;
         let mut at = hash as usize & mask;
         loop {
@@ -146,7 +146,7 @@ impl Paths {
                 slot.expect("a shard has fewer than 2^32 watched paths: memory ends long before")
             }
         };
-        self.link(Place { slot, hash });
+        self.link(IndexEntry { slot, hash });
         slot
     }
 
@@ -173,12 +173,12 @@ impl Paths {
     /// Removes the path of a slot if it has no watchers.
     pub(super) fn release_if_unwatched(&mut self, slot: PathSlot) {
         if self.watchers(slot).is_empty() {
-            self.release(Place { slot, hash: self.hash(self.path(slot)) });
+            self.release(IndexEntry { slot, hash: self.hash(self.path(slot)) });
         }
     }
 
     /// Removes a path that has no watchers.
-    pub(super) fn release(&mut self, place: Place) {
+    pub(super) fn release(&mut self, place: IndexEntry) {
         self.unlink(place);
         let slot = place.slot;
         self.entries[slot.0 as usize].path = Box::default();
@@ -191,7 +191,7 @@ impl Paths {
         }
     }
 
-    fn link(&mut self, place: Place) {
+    fn link(&mut self, place: IndexEntry) {
         let mask = self.index.len() - 1;
         let mut at = place.hash as usize & mask;
         while self.index[at].slot != NO_SLOT {
@@ -200,7 +200,7 @@ impl Paths {
         self.index[at] = place;
     }
 
-    fn unlink(&mut self, place: Place) {
+    fn unlink(&mut self, place: IndexEntry) {
         let mask = self.index.len() - 1;
         let mut at = place.hash as usize & mask;
         while self.index[at].slot != place.slot {

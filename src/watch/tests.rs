@@ -230,6 +230,27 @@ struct Model {
 }
 
 impl Model {
+    /// Returns whether there was such a watch.
+    fn remove(&mut self, key: &(String, Watcher), kind: WatcherType) -> bool {
+        let (data, child): (&[u8], &[u8]) = match kind {
+            WatcherType::Children => (&[], &[0]),
+            WatcherType::Data => (&[0], &[]),
+            WatcherType::Any => (&[0, 1, 2], &[0, 1, 2]),
+            WatcherType::Persistent => (&[1], &[1]),
+            WatcherType::PersistentRecursive => (&[2], &[]),
+        };
+        let mut removed = false;
+        for (side, modes) in [(&mut self.data, data), (&mut self.child, child)] {
+            if let Some(have) = side.get_mut(key) {
+                modes.iter().for_each(|mode| removed |= have.remove(mode));
+                if have.is_empty() {
+                    side.remove(key);
+                }
+            }
+        }
+        removed
+    }
+
     fn trigger(table: &mut BTreeMap<(String, Watcher), BTreeSet<u8>>, path: &str, out: &mut BTreeSet<Watcher>) {
         for ((watched, watcher), modes) in table.iter_mut() {
             let below = watched == "/" || path.strip_prefix(watched.as_str()).is_some_and(|rest| rest.starts_with('/'));
@@ -282,22 +303,7 @@ fn the_table_agrees_with_two_plain_ones() {
             9 | 10 => {
                 let number = i32::try_from(next(5)).expect("small") + 1;
                 let kind = WatcherType::from_wire(number).expect("1 to 5");
-                let (data, child): (&[u8], &[u8]) = match kind {
-                    WatcherType::Children => (&[], &[0]),
-                    WatcherType::Data => (&[0], &[]),
-                    WatcherType::Any => (&[0, 1, 2], &[0, 1, 2]),
-                    WatcherType::Persistent => (&[1], &[1]),
-                    WatcherType::PersistentRecursive => (&[2], &[]),
-                };
-                let mut removed = false;
-                for (side, modes) in [(&mut model.data, data), (&mut model.child, child)] {
-                    if let Some(have) = side.get_mut(&key) {
-                        modes.iter().for_each(|mode| removed |= have.remove(mode));
-                        if have.is_empty() {
-                            side.remove(&key);
-                        }
-                    }
-                }
+                let removed = model.remove(&key, kind);
                 assert_eq!(table.contains(path, kind, watcher), removed);
                 assert_eq!(table.remove(path, kind, watcher), removed);
             }

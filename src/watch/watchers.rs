@@ -3,16 +3,16 @@
 //! Invariants: sorted, no watcher twice, and no word without a mode except between [`Watchers::clear`] and
 //! [`Watchers::sweep`].
 
-use super::words::{FREE, Words};
+use super::small_vec::{FREE, SmallVec32};
 use super::{ALL, MODE_BITS, Modes, Watcher};
 
 #[derive(Clone, Debug)]
-pub(super) struct Watchers(Words);
+pub(super) struct Watchers(SmallVec32);
 
 const _: () = assert!(Watcher::MAX << MODE_BITS | ALL == FREE, "the free marker must be the first invalid watcher");
 
 impl Watchers {
-    pub(super) const NONE: Self = Self(Words::NONE);
+    pub(super) const NONE: Self = Self(SmallVec32::NONE);
 
     pub(super) fn words(&self) -> impl Iterator<Item = u32> {
         self.0.as_slice().iter().copied()
@@ -73,8 +73,8 @@ impl Watchers {
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
         match &self.0 {
-            Words::Few(words) => words.len(),
-            Words::Many(words) => words.capacity(),
+            SmallVec32::Few(words) => words.len(),
+            SmallVec32::Many(words) => words.capacity(),
         }
     }
 }

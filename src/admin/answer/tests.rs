@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::super::figures::Figures;
+use super::super::four_letter::WORDS;
 use super::super::status::{
     About, ConfStatus, ConnectionSession, EnsembleStatus, EnvironmentStatus, LeaderStatus, MemberStatus, MemoryStatus,
     MonitorStatus, ResponseBytes, ServerStatus, SessionStatus,
 };
-use super::super::word::WORDS;
 use super::*;
 use crate::ids::Zxid;
 use crate::latency::{Kind, Operations, Stages};
@@ -36,6 +36,38 @@ fn connection(peer: &str, session: Option<ConnectionSession>, expires: i64) -> C
     }
 }
 
+fn monitor() -> MonitorStatus {
+    let mut figures = Figures::of(&[Counter::WatchBytes], &[Measure::SyncTime], &[Latency::Read]);
+    figures.add(Counter::ConnectionRequests, 1);
+    figures.record(Measure::SyncTime, 1_500);
+    figures.record(Measure::SyncTime, 500);
+    figures.record(Measure::SyncBatchSize, 3);
+    let mut operations = Operations::default();
+    for us in [2_000, 8_000, 10_000] {
+        operations.record_n(OpCode::SET_DATA, Duration::from_micros(us), 1);
+    }
+    figures.add_latency(Latency::Update, &operations.of_kind(Kind::Update));
+    let mut stages = Stages::default();
+    stages.record_n(Stage::Sync, Duration::from_micros(1_500), 1);
+    stages.record_n(Stage::Sync, Duration::from_micros(500), 1);
+    MonitorStatus {
+        figures,
+        keyed: Keyed::default(),
+        operations,
+        stages,
+        ephemerals: 2,
+        approximate_data_bytes: 54,
+        watches: 4,
+        global_sessions: 1,
+        local_sessions: 0,
+        response_bytes: Some(ResponseBytes { last: 16, min: 16, max: 90 }),
+        auth_failed: 0,
+        uptime_ms: 28_784,
+        open_files: Some(41),
+        open_files_max: Some(20_000),
+    }
+}
+
 /// A server with one session that has two ephemeral znodes and three data watches, one idle connection, and the one that asks.
 fn status() -> Status {
     let session = ConnectionSession {
@@ -51,19 +83,6 @@ fn status() -> Status {
     };
     let mut asking = connection("127.0.0.1:56828", None, 0);
     (asking.reading, asking.received, asking.sent, asking.expires) = (false, 1, 0, None);
-    let mut figures = Figures::of(&[Counter::WatchBytes], &[Measure::SyncTime], &[Latency::Read]);
-    figures.add(Counter::ConnectionRequests, 1);
-    figures.record(Measure::SyncTime, 1_500);
-    figures.record(Measure::SyncTime, 500);
-    figures.record(Measure::SyncBatchSize, 3);
-    let mut operations = Operations::default();
-    for us in [2_000, 8_000, 10_000] {
-        operations.record_n(OpCode::SET_DATA, Duration::from_micros(us), 1);
-    }
-    figures.add_latency(Latency::Update, &operations.of_kind(Kind::Update));
-    let mut stages = Stages::default();
-    stages.record_n(Stage::Sync, Duration::from_micros(1_500), 1);
-    stages.record_n(Stage::Sync, Duration::from_micros(500), 1);
     let paths = |paths: &[&str]| paths.iter().map(|&path| path.to_owned()).collect::<BTreeSet<_>>();
     Status {
         server: ServerStatus {
@@ -106,22 +125,7 @@ fn status() -> Status {
             ephemerals: BTreeMap::from([(SESSION, paths(&["/e1", "/e2"]))]),
         },
         watches: BTreeMap::from([(SESSION, paths(&["/e1", "/e2", "/none"])), (SessionId(0x2), paths(&["/e1"]))]),
-        monitor: MonitorStatus {
-            figures,
-            keyed: Keyed::default(),
-            operations,
-            stages,
-            ephemerals: 2,
-            approximate_data_bytes: 54,
-            watches: 4,
-            global_sessions: 1,
-            local_sessions: 0,
-            response_bytes: Some(ResponseBytes { last: 16, min: 16, max: 90 }),
-            auth_failed: 0,
-            uptime_ms: 28_784,
-            open_files: Some(41),
-            open_files_max: Some(20_000),
-        },
+        monitor: monitor(),
         ensemble: None,
         data_dir_bytes: 67_109_337,
         log_dir_bytes: 67_109_338,

@@ -15,8 +15,8 @@ use crate::wire::request::AuthRequest;
 use crate::wire::response::put_header_reply;
 
 use crate::admin::figures::Counter;
+use crate::admin::four_letter::{STMK_ARGUMENT_LEN, Word};
 use crate::admin::status::ResponseBytes;
-use crate::admin::word::{STMK_ARGUMENT_LEN, Word};
 use crate::ids::Zxid;
 use crate::latency;
 use crate::server::options::ShardOptions;
