@@ -51,7 +51,7 @@ pub struct Start {
 }
 
 impl Config {
-    /// Builds the options of a standalone server or an ensemble member. The folders are those that [`prepare`] created.
+    /// Builds the options of a standalone server or an ensemble member. The folders are those that [`super::prepare`] created.
     pub fn server_options(&self, start: &Start) -> server::options::Options {
         let [hash_seed, log_id, seed] = start.random;
         let tls = self.security.tls.as_ref();

@@ -6,7 +6,7 @@
 //!
 //! - Each sector matches its CRC or is still all zero, and at least one is all zero.
 //! - Only zeros follow the frame, because the next frame is written only after this one is durable.
-//! - No later segment or durable marker refers to a position after it. The callers in [`super::read`] check this,
+//! - No later segment or durable marker refers to a position after it. The callers in [`super::tail`] check this,
 //!   because it involves other files.
 //!
 //! Frames flagged [`FLAG_UNSYNCED`] were acknowledged before they were durable, so a power failure may lose any of
