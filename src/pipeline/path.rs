@@ -1,7 +1,10 @@
 //! The parent lookups that precede [path validation](crate::wire::path).
 
+/// The znode that holds the configuration.
+pub const CONFIG_PATH: &str = "/zookeeper/config";
+
 /// System znodes, which cannot be deleted (`DataTree.isSpecialPath`).
-const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
+const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 
 /// The parent path for a create, before full validation (`validatePathForCreate`). `None` means BAD_ARGUMENTS.
 pub(super) fn parent_for_create(path: &str) -> Option<&str> {
