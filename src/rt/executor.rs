@@ -40,8 +40,8 @@ use thiserror::Error;
 use crate::rt::barrier;
 use crate::rt::bell::{Bell, SLOTS_MAX};
 use crate::rt::limits;
+use crate::rt::open_sockets;
 use crate::rt::selftest::{UringError, check_io_uring};
-use crate::rt::socket;
 
 /// Options of an executor. The defaults suit all uses.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ struct ShutAll;
 impl Drop for ShutAll {
     fn drop(&mut self) {
         if thread::panicking() {
-            socket::shut_all();
+            open_sockets::shut_down_all();
         }
     }
 }

@@ -14,7 +14,7 @@ use glommio::net::TcpStream;
 use socket2::{Domain, Protocol, Socket, Type};
 use thiserror::Error;
 
-use crate::rt::socket;
+use crate::rt::open_sockets;
 
 /// Why a port could not be opened.
 #[derive(Debug, Error)]
@@ -131,7 +131,7 @@ impl Listener {
     /// An error means that resources such as descriptors ran out, so retry after a pause. Connections that were aborted
     /// before the accept are skipped.
     pub async fn accept(&self) -> io::Result<Accepted> {
-        socket::opened(self.socket.as_raw_fd());
+        open_sockets::register(self.socket.as_raw_fd());
         loop {
             match self.try_accept() {
                 Ok(accepted) => return Ok(accepted),
@@ -170,7 +170,7 @@ impl Drop for Listener {
     fn drop(&mut self) {
         // Pending connections are reset, as with a normal close.
         let _ = self.socket.shutdown(Shutdown::Both);
-        socket::closing(self.socket.as_raw_fd());
+        open_sockets::unregister(self.socket.as_raw_fd());
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `bell` | how another thread wakes an executor, without glommio's own foreign wakers |
 //! | [`inbox`] | a bounded queue and a doorbell: batches between threads, one wake-up a batch |
 //! | [`listener`], [`socket`] | TCP: sockets that cost nothing while idle |
+//! | `open_sockets` | the sockets to shut down if an executor panics |
 //! | [`resolver`] | host name resolution on helper threads |
 //! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
 //! | [`read_only`] | the same folder for other threads and processes, which only read |
@@ -32,6 +33,7 @@ pub mod interrupts;
 pub mod limits;
 pub mod listener;
 pub mod memory;
+mod open_sockets;
 pub mod poller;
 pub mod process;
 pub mod read_only;

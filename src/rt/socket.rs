@@ -8,11 +8,10 @@
 //! read costs one system call and one entry in a submission that is made anyway.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -22,6 +21,7 @@ use glommio::net::TcpStream;
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::rt::listener::Accepted;
+use crate::rt::open_sockets;
 
 /// The most that one read takes from the kernel.
 pub const READ_MAX: usize = 256 * 1024;
@@ -29,27 +29,6 @@ pub const READ_MAX: usize = 256 * 1024;
 thread_local! {
     /// The receive buffer shared by the executor's connections. Borrowed only within one poll.
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_MAX].into_boxed_slice());
-
-    /// The sockets of this thread's executor, for [`shut_all`].
-    static OPEN: RefCell<BTreeSet<RawFd>> = const { RefCell::new(BTreeSet::new()) };
-}
-
-/// Registers an open socket of this thread.
-pub(super) fn opened(fd: RawFd) {
-    OPEN.with_borrow_mut(|open| open.insert(fd));
-}
-
-/// Unregisters a socket before it is closed. This may run after the thread-locals are destroyed.
-pub(super) fn closing(fd: RawFd) {
-    let _ = OPEN.try_with(|open| open.borrow_mut().remove(&fd));
-}
-
-/// Shuts down all sockets of this thread after a panic, which leaks the tasks that own them.
-pub(super) fn shut_all() {
-    for fd in OPEN.take() {
-        // SAFETY: owners unregister a descriptor before closing it, so this one is open.
-        unsafe { libc::shutdown(fd, libc::SHUT_RDWR) };
-    }
 }
 
 /// A connection. Shared within its executor by `Rc`: at most one task reads and one writes at a time.
@@ -72,7 +51,7 @@ impl Stream {
     pub fn adopt(accepted: Accepted) -> Self {
         // This fails if the connection was already reset, which the first read reports.
         let _ = SockRef::from(&accepted.fd).set_nodelay(true);
-        opened(accepted.fd.as_raw_fd());
+        open_sockets::register(accepted.fd.as_raw_fd());
         // SAFETY: the descriptor is open, and the stream becomes its only owner.
         let stream = unsafe { TcpStream::from_raw_fd(accepted.fd.into_raw_fd()) };
         Self { stream: RefCell::new(stream), peer: accepted.peer, reading: Cell::new(false), writing: Cell::new(false) }
@@ -90,7 +69,7 @@ impl Stream {
         }
         // Errors are ignored, as in `adopt`.
         let _ = stream.set_nodelay(true);
-        opened(stream.as_raw_fd());
+        open_sockets::register(stream.as_raw_fd());
         Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })
     }
 
@@ -206,7 +185,7 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         self.shutdown();
-        closing(self.stream.get_mut().as_raw_fd());
+        open_sockets::unregister(self.stream.get_mut().as_raw_fd());
     }
 }
 
