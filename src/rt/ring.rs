@@ -45,7 +45,7 @@
 //! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. The blocks stay in `under_way`
 //! until they complete, and dropping the ring waits for all of them.
 
-mod place;
+mod folder;
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -60,8 +60,8 @@ use std::time::{Duration, Instant};
 
 use io_uring::{IoUring, opcode, squeue, types};
 
-pub use self::place::{Durability, LOCK_FILE, OpenError, Options};
-use self::place::{Place, drop_cache, free_bytes, is_same, reserve, write_in_place};
+pub use self::folder::{Durability, LOCK_FILE, OpenError, Options};
+use self::folder::{LockedFolder, drop_cache, free_bytes, is_same, reserve, write_in_place};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;
 use crate::rt::selftest::{UringError, check_io_uring};
@@ -89,7 +89,7 @@ const _: () = assert!(READ_LEN.is_multiple_of(BLOCK_LEN));
 pub struct Ring {
     ring: IoUring,
     /// The log folder, then the snapshot folder if it is separate.
-    places: Vec<Place>,
+    folders: Vec<LockedFolder>,
     spin: Duration,
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
@@ -108,8 +108,8 @@ pub struct Ring {
 struct OpenFile {
     file: File,
     name: String,
-    /// Index into `places`.
-    place: usize,
+    /// Index into `folders`.
+    folder: usize,
 }
 
 /// An operation that was submitted to the kernel.
@@ -126,7 +126,7 @@ enum What {
         /// Keeps the path alive for the kernel.
         _path: CString,
     },
-    /// A directory sync, with the index into `places`.
+    /// A directory sync, with the index into `folders`.
     SyncNames(usize),
 }
 
@@ -152,7 +152,7 @@ impl Ring {
     /// the same for a separate snapshot folder.
     pub fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         check_io_uring()?;
-        let mut places = vec![Place::open(folder, options)?];
+        let mut folders = vec![LockedFolder::open(folder, options)?];
         if let Some(other) = options.snapshot_folder.as_deref().filter(|other| *other != folder) {
             fs::create_dir_all(other).map_err(|source| OpenError::Folder {
                 folder: other.to_owned(),
@@ -161,7 +161,7 @@ impl Ring {
             })?;
             // Both paths may lead to the same folder.
             if !is_same(folder, other) {
-                places.push(Place::open(other, options)?);
+                folders.push(LockedFolder::open(other, options)?);
             }
         }
         let ring = IoUring::new(ENTRIES).map_err(UringError::from_setup)?;
@@ -172,7 +172,7 @@ impl Ring {
         })?;
         let mut this = Self {
             ring,
-            places,
+            folders,
             spin: options.spin,
             files: BTreeMap::new(),
             next_file: 0,
@@ -183,13 +183,13 @@ impl Ring {
             bell_polled: false,
             scratch: BlockBuf::zeroed(0),
         };
-        for place in 0..this.places.len() {
-            this.check_names(place)?;
-            this.probe(place)?;
-            let place = &mut this.places[place];
-            if !place.direct && options.durability.is_none() {
+        for folder in 0..this.folders.len() {
+            this.check_names(folder)?;
+            this.probe(folder)?;
+            let folder = &mut this.folders[folder];
+            if !folder.direct && options.durability.is_none() {
                 // With the page cache, RWF_DSYNC is just a sync in a worker thread of the ring.
-                place.durability = Durability::WriteThenSync;
+                folder.durability = Durability::WriteThenSync;
             }
         }
         Ok(this)
@@ -197,15 +197,15 @@ impl Ring {
 
     /// With two folders, fails if a file is in the wrong one. Recovery would miss that file, and a server that forgets
     /// its epochs could make conflicting promises.
-    fn check_names(&self, place: usize) -> Result<(), OpenError> {
-        let [log, snapshots] = &self.places[..] else { return Ok(()) };
-        let (here, there) = if place == 0 { (log, snapshots) } else { (snapshots, log) };
-        let failed = |source| OpenError::Folder { folder: here.folder.clone(), action: "listing it", source };
+    fn check_names(&self, folder: usize) -> Result<(), OpenError> {
+        let [log, snapshots] = &self.folders[..] else { return Ok(()) };
+        let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };
+        let failed = |source| OpenError::Folder { folder: here.path.clone(), action: "listing it", source };
         let mut files = Vec::new();
-        for entry in fs::read_dir(&here.folder).map_err(failed)? {
+        for entry in fs::read_dir(&here.path).map_err(failed)? {
             let Ok(file) = entry.map_err(failed)?.file_name().into_string() else { continue };
             // The operator may keep unrelated files in the snapshot folder.
-            let is_misplaced = match place {
+            let is_misplaced = match folder {
                 0 => is_beside_snapshots(&file),
                 _ => segment_sequence(&file).is_some() || file == MARKER_NAME,
             };
@@ -215,17 +215,17 @@ impl Ring {
             return Ok(());
         }
         files.sort_unstable();
-        Err(OpenError::Misplaced { files, folder: here.folder.clone(), target: there.folder.clone() })
+        Err(OpenError::Misplaced { files, folder: here.path.clone(), target: there.path.clone() })
     }
 
     /// Whether files bypass the page cache. If not, writes are as durable but slower, and use memory twice.
     pub fn is_direct(&self) -> bool {
-        self.places.iter().all(|place| place.direct)
+        self.folders.iter().all(|folder| folder.direct)
     }
 
     /// How durable writes to the log are made.
     pub fn durability(&self) -> Durability {
-        self.places[0].durability
+        self.folders[0].durability
     }
 
     /// Wakes the thread that sleeps in [`Disk::wait`].
@@ -235,43 +235,39 @@ impl Ring {
 
     /// Writes a block durably through the ring, reads it back and compares; falls back from O_DIRECT if that is refused.
     /// Skips the comparison if the disk is full.
-    fn probe(&mut self, place: usize) -> Result<(), OpenError> {
+    fn probe(&mut self, folder: usize) -> Result<(), OpenError> {
         let mut pattern = BlockBuf::zeroed(2 * BLOCK_LEN);
         for (at, byte) in pattern.bytes_mut().iter_mut().enumerate() {
             *byte = (at * 31 + at / 251) as u8;
         }
         loop {
-            let path = self.places[place].path(PROBE_FILE);
+            let path = self.folders[folder].join(PROBE_FILE);
             let _ = fs::remove_file(&path);
-            let result = self.try_probe(place, &pattern);
+            let result = self.try_probe(folder, &pattern);
             let _ = fs::remove_file(&path);
-            let of = &mut self.places[place];
+            let of = &mut self.folders[folder];
             match result {
                 Ok(None) => return Ok(()),
-                Ok(Some(at)) => return Err(OpenError::Rotten { folder: of.folder.clone(), at }),
+                Ok(Some(at)) => return Err(OpenError::Rotten { folder: of.path.clone(), at }),
                 // A full disk must not keep the server from serving reads. Test O_DIRECT on the existing lock file
                 // instead.
                 Err(DiskError::Full { .. }) => {
-                    of.direct = of.direct && of.open_options().open(of.path(LOCK_FILE)).is_ok();
+                    of.direct = of.direct && of.open_options().open(of.join(LOCK_FILE)).is_ok();
                     return Ok(());
                 }
                 // After any error with O_DIRECT, not only a refusal, retry without it.
                 Err(_) if of.direct => of.direct = false,
                 Err(error) => {
                     let source = io::Error::other(error.to_string());
-                    return Err(OpenError::Folder {
-                        folder: of.folder.clone(),
-                        action: "writing a test block",
-                        source,
-                    });
+                    return Err(OpenError::Folder { folder: of.path.clone(), action: "writing a test block", source });
                 }
             }
         }
     }
 
     /// Returns the offset of the first byte that differs when read back.
-    fn try_probe(&mut self, place: usize, pattern: &BlockBuf) -> Result<Option<usize>, DiskError> {
-        let file = self.create_in(place, PROBE_FILE, pattern.len() as u64)?;
+    fn try_probe(&mut self, folder: usize, pattern: &BlockBuf) -> Result<Option<usize>, DiskError> {
+        let file = self.create_in(folder, PROBE_FILE, pattern.len() as u64)?;
         let mut block = BlockBuf::zeroed(pattern.len());
         block.bytes_mut().copy_from_slice(pattern.bytes());
         let written = self.write_now(file, block);
@@ -292,24 +288,24 @@ impl Ring {
     }
 
     /// The index of the folder for a file with this name.
-    fn place_of(&self, name: &str) -> usize {
-        usize::from(self.places.len() > 1 && is_beside_snapshots(name))
+    fn folder_of(&self, name: &str) -> usize {
+        usize::from(self.folders.len() > 1 && is_beside_snapshots(name))
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.places[self.place_of(name)].path(name)
+        self.folders[self.folder_of(name)].join(name)
     }
 
     /// Like `path`, and marks the directory as needing a sync.
     fn path_to_change(&mut self, name: &str) -> PathBuf {
-        let place = self.place_of(name);
-        self.places[place].is_changed = true;
-        self.places[place].path(name)
+        let folder = self.folder_of(name);
+        self.folders[folder].is_changed = true;
+        self.folders[folder].join(name)
     }
 
-    fn create_in(&mut self, place: usize, name: &str, len: u64) -> Result<FileId, DiskError> {
-        let of = &mut self.places[place];
-        let path = of.path(name);
+    fn create_in(&mut self, folder: usize, name: &str, len: u64) -> Result<FileId, DiskError> {
+        let of = &mut self.folders[folder];
+        let path = of.join(name);
         of.is_changed = true;
         let file =
             of.open_options().create_new(true).open(&path).map_err(|error| disk_error("create", name, 0, &error))?;
@@ -317,7 +313,7 @@ impl Ring {
             write_in_place(&file);
         }
         match reserve(&file, len) {
-            Ok(()) => Ok(self.adopt(place, name, file)),
+            Ok(()) => Ok(self.adopt(folder, name, file)),
             Err(error) => {
                 // The new file holds no data. If removing it fails too, the first error is the more useful one.
                 let _ = fs::remove_file(&path);
@@ -330,10 +326,10 @@ impl Ring {
         self.files.get(&file).unwrap_or_else(|| panic!("file {} is not open", file.0))
     }
 
-    fn adopt(&mut self, place: usize, name: &str, file: File) -> FileId {
+    fn adopt(&mut self, folder: usize, name: &str, file: File) -> FileId {
         let id = FileId(self.next_file);
         self.next_file = self.next_file.checked_add(1).expect("four billion files were opened");
-        self.files.insert(id, OpenFile { file, name: name.to_owned(), place });
+        self.files.insert(id, OpenFile { file, name: name.to_owned(), folder });
         id
     }
 
@@ -407,14 +403,14 @@ impl Ring {
     }
 
     fn complete(&mut self, data: u64, result: i32, done: &mut Vec<Completion>) {
-        let place = usize::try_from(data).ok().and_then(|place| self.under_way.get_mut(place));
-        let Some(UnderWay { token, what, since }) = place.and_then(Option::take) else {
+        let slot = usize::try_from(data).ok().and_then(|slot| self.under_way.get_mut(slot));
+        let Some(UnderWay { token, what, since }) = slot.and_then(Option::take) else {
             panic!("the ring completed operation {data}, which is not under way");
         };
         let (file, kind) = match what {
             What::File(file, kind) => (file, kind),
             What::Remove { name, .. } => return self.complete_remove(token, &name, result, done),
-            What::SyncNames(place) => return self.complete_sync_names(token, place, result, done),
+            What::SyncNames(folder) => return self.complete_sync_names(token, folder, result, done),
         };
         let OpenFile { file: target, name, .. } = &self.files[&file];
         match kind {
@@ -462,24 +458,7 @@ impl Ring {
             }
             Kind::Read { offset, mut block } => {
                 let result = match usize::try_from(result) {
-                    // A read can be short even before the end of the file. Read the rest synchronously.
-                    Ok(mut filled) => loop {
-                        let (at, rest) = (offset + filled as u64, &mut block.bytes_mut()[filled..]);
-                        match if rest.is_empty() { Ok(0) } else { target.read_at(rest, at) } {
-                            Ok(0) => {
-                                rest.fill(0);
-                                break Ok(());
-                            }
-                            Ok(len) => filled += len,
-                            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                            // The file ends within a block, and O_DIRECT rejects the unaligned offset.
-                            Err(_) if !filled.is_multiple_of(BLOCK_LEN) => {
-                                rest.fill(0);
-                                break Ok(());
-                            }
-                            Err(error) => break Err(error),
-                        }
-                    },
+                    Ok(filled) => finish_read(target, offset, block.bytes_mut(), filled),
                     Err(_) => Err(io::Error::from_raw_os_error(-result)),
                 };
                 let result = result.map_err(|error| disk_error("read", name, offset, &error));
@@ -498,12 +477,12 @@ impl Ring {
         done.push(Completion { token, block: None, result, took: Took::default() });
     }
 
-    fn complete_sync_names(&mut self, token: u64, place: usize, result: i32, done: &mut Vec<Completion>) {
+    fn complete_sync_names(&mut self, token: u64, folder: usize, result: i32, done: &mut Vec<Completion>) {
         let mut outcome = Ok(());
         if result < 0 {
-            self.places[place].is_changed = true;
+            self.folders[folder].is_changed = true;
             outcome = Err(disk_error("sync", ".", 0, &io::Error::from_raw_os_error(-result)));
-        } else if self.places[place + 1..].iter().any(|next| next.is_changed) {
+        } else if self.folders[folder + 1..].iter().any(|next| next.is_changed) {
             // Sync the other folder next.
             outcome = self.submit_names(NameOperation::Sync, token);
             if outcome.is_ok() {
@@ -513,11 +492,11 @@ impl Ring {
         done.push(Completion { token, block: None, result: outcome, took: Took::default() });
     }
 
-    fn free_place(&self) -> usize {
-        let Some(place) = self.under_way.iter().position(Option::is_none) else {
+    fn free_slot(&self) -> usize {
+        let Some(slot) = self.under_way.iter().position(Option::is_none) else {
             panic!("more than {UNDER_WAY_MAX} operations under way");
         };
-        place
+        slot
     }
 
     /// Arms the ring's poll of the doorbell, unless it is already armed.
@@ -532,7 +511,7 @@ impl Ring {
 
     /// Whether durable writes to this file need an fdatasync by this thread.
     fn syncs_itself(&self, file: FileId) -> bool {
-        self.places[self.file(file).place].durability == Durability::WriteThenSync
+        self.folders[self.file(file).folder].durability == Durability::WriteThenSync
     }
 
     /// Writes and syncs with blocking system calls, and stores their durations in `took`.
@@ -566,8 +545,8 @@ impl Disk for Ring {
     fn list(&mut self) -> Result<Vec<FileEntry>, DiskError> {
         let failed = |error: io::Error| disk_error("list", ".", 0, &error);
         let mut entries = Vec::new();
-        for (number, place) in self.places.iter().enumerate() {
-            for entry in fs::read_dir(&place.folder).map_err(failed)? {
+        for (number, folder) in self.folders.iter().enumerate() {
+            for entry in fs::read_dir(&folder.path).map_err(failed)? {
                 let entry = entry.map_err(failed)?;
                 let metadata = match entry.metadata() {
                     Ok(metadata) => metadata,
@@ -578,7 +557,7 @@ impl Disk for Ring {
                 // The server's file names are always UTF-8.
                 let Ok(name) = entry.file_name().into_string() else { continue };
                 // Skip names that belong in the other folder.
-                let is_here = self.place_of(&name) == number;
+                let is_here = self.folder_of(&name) == number;
                 if metadata.is_file() && is_here && name != LOCK_FILE && name != PROBE_FILE {
                     entries.push(FileEntry { name, len: metadata.len() });
                 }
@@ -588,21 +567,21 @@ impl Disk for Ring {
     }
 
     fn create(&mut self, name: &str, len: u64) -> Result<FileId, DiskError> {
-        self.create_in(self.place_of(name), name, len)
+        self.create_in(self.folder_of(name), name, len)
     }
 
     fn open(&mut self, name: &str) -> Result<FileId, DiskError> {
-        let place = self.place_of(name);
-        let of = &self.places[place];
-        let file = of.open_options().open(of.path(name)).map_err(|error| disk_error("open", name, 0, &error))?;
+        let folder = self.folder_of(name);
+        let of = &self.folders[folder];
+        let file = of.open_options().open(of.join(name)).map_err(|error| disk_error("open", name, 0, &error))?;
         if !of.direct {
             drop_cache(&file).map_err(|error| disk_error("sync", name, 0, &error))?;
         }
-        Ok(self.adopt(place, name, file))
+        Ok(self.adopt(folder, name, file))
     }
 
     fn free_bytes(&mut self) -> u64 {
-        free_bytes(&self.places[0].directory)
+        free_bytes(&self.folders[0].directory)
     }
 
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
@@ -624,7 +603,7 @@ impl Disk for Ring {
 
     fn read(&mut self, file: FileId, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
         let mut filled = 0;
-        let direct = self.places[self.file(file).place].direct;
+        let direct = self.folders[self.file(file).folder].direct;
         while filled < buffer.len() {
             let (at, rest) = (offset + filled as u64, &mut buffer[filled..]);
             let read = if direct { self.read_aligned(file, at, rest) } else { self.file(file).file.read_at(rest, at) };
@@ -639,7 +618,11 @@ impl Disk for Ring {
     }
 
     fn rename(&mut self, source: &str, target: &str) -> Result<(), DiskError> {
-        assert_eq!(self.place_of(source), self.place_of(target), "{source} is renamed to another folder, as {target}");
+        assert_eq!(
+            self.folder_of(source),
+            self.folder_of(target),
+            "{source} is renamed to another folder, as {target}"
+        );
         let (from, to) = (self.path(source), self.path_to_change(target));
         fs::rename(from, to).map_err(|error| disk_error("rename", source, 0, &error))?;
         for file in self.files.values_mut().filter(|file| file.name == source) {
@@ -653,11 +636,11 @@ impl Disk for Ring {
     }
 
     fn sync_directory(&mut self) -> Result<(), DiskError> {
-        self.places.iter_mut().filter(|place| place.is_changed).try_for_each(Place::sync)
+        self.folders.iter_mut().filter(|folder| folder.is_changed).try_for_each(LockedFolder::sync)
     }
 
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError> {
-        let place = self.free_place();
+        let slot = self.free_slot();
         let operation = match operation {
             Operation::Write { offset, block, durable: true }
                 if block.len() <= CALL_LEN_MAX && self.syncs_itself(file) =>
@@ -673,7 +656,7 @@ impl Disk for Ring {
         let (entry, kind) = match operation {
             Operation::Write { offset, block, durable } => {
                 let len = check_aligned(offset, &block);
-                let durability = self.places[self.file(file).place].durability;
+                let durability = self.folders[self.file(file).folder].durability;
                 let through = durable && durability == Durability::WriteThrough;
                 let entry = opcode::Write::new(fd, block.bytes().as_ptr(), len)
                     .offset(offset)
@@ -695,15 +678,15 @@ impl Disk for Ring {
                 (entry, Kind::Read { offset, block })
             }
         };
-        self.under_way[place] = Some(UnderWay { token, what: What::File(file, kind), since: Instant::now() });
+        self.under_way[slot] = Some(UnderWay { token, what: What::File(file, kind), since: Instant::now() });
         // SAFETY: the block's bytes are on the heap, where moving the block does not move them, and stay in `under_way`,
         // untouched, until the completion; the file stays open as long (`close` refuses). Dropping the ring waits for it.
-        unsafe { self.push(&entry.user_data(place as u64)) };
+        unsafe { self.push(&entry.user_data(slot as u64)) };
         self.enter(0).map_err(|error| disk_error("submit", &self.file(file).name, 0, &error))
     }
 
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError> {
-        let place = self.free_place();
+        let slot = self.free_slot();
         let (entry, what) = match operation {
             NameOperation::Remove(name) => {
                 let path = self.path_to_change(&name);
@@ -712,20 +695,20 @@ impl Disk for Ring {
                 (entry, What::Remove { name, _path: path })
             }
             NameOperation::Sync => {
-                let Some(changed) = self.places.iter().position(|place| place.is_changed) else {
+                let Some(changed) = self.folders.iter().position(|folder| folder.is_changed) else {
                     self.finished.push(Completion { token, block: None, result: Ok(()), took: Took::default() });
                     return Ok(());
                 };
-                let changed_place = &mut self.places[changed];
-                changed_place.is_changed = false;
-                let entry = opcode::Fsync::new(types::Fd(changed_place.directory.as_raw_fd())).build();
+                let changed_folder = &mut self.folders[changed];
+                changed_folder.is_changed = false;
+                let entry = opcode::Fsync::new(types::Fd(changed_folder.directory.as_raw_fd())).build();
                 (entry, What::SyncNames(changed))
             }
         };
-        self.under_way[place] = Some(UnderWay { token, what, since: Instant::now() });
+        self.under_way[slot] = Some(UnderWay { token, what, since: Instant::now() });
         // SAFETY: the path's bytes are on the heap, where moving the string does not move them, and stay in `under_way` until the
         // completion; the directory stays open as long as the ring lives, which waits for it when it is dropped.
-        unsafe { self.push(&entry.user_data(place as u64)) };
+        unsafe { self.push(&entry.user_data(slot as u64)) };
         self.enter(0).map_err(|error| disk_error("submit", ".", 0, &error))
     }
 
@@ -793,6 +776,23 @@ fn check_aligned(offset: u64, block: &BlockBuf) -> u32 {
     assert!(offset.is_multiple_of(BLOCK_LEN as u64), "a write or read at offset {offset}");
     assert!(!block.is_empty(), "a write or read of nothing");
     u32::try_from(block.len()).expect("a write or read of less than 4 GiB")
+}
+
+/// Completes a read that has filled the first `filled` bytes of `buffer`. A read can be short even before the end of
+/// the file, so this reads the rest synchronously. Bytes after the end of the file are zeroed.
+fn finish_read(file: &File, offset: u64, buffer: &mut [u8], mut filled: usize) -> io::Result<()> {
+    while filled < buffer.len() {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+            Ok(0) => break,
+            Ok(len) => filled += len,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // The file ends within a block, and O_DIRECT rejects the unaligned offset.
+            Err(_) if !filled.is_multiple_of(BLOCK_LEN) => break,
+            Err(error) => return Err(error),
+        }
+    }
+    buffer[filled..].fill(0);
+    Ok(())
 }
 
 fn disk_error(operation: &'static str, file: &str, offset: u64, error: &io::Error) -> DiskError {

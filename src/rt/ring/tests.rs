@@ -136,7 +136,7 @@ fn snapshots_stand_in_their_own_folder_if_they_have_one() {
     drop(both);
     // One folder by two names is one.
     let twice = Options { snapshot_folder: Some(log.path().join(".")), ..Options::default() };
-    assert_eq!(Ring::open(log.path(), &twice).expect("opens").places.len(), 1);
+    assert_eq!(Ring::open(log.path(), &twice).expect("opens").folders.len(), 1);
     // What the operator left in the wrong one is not passed over.
     let error =
         Ring::open(data.path(), &Options { snapshot_folder: Some(log.path().to_owned()), ..Options::default() });
@@ -180,9 +180,9 @@ fn files_go_and_names_are_synced_in_the_background_in_both_folders() {
         let file = ring.create(name, 4096).expect("created");
         ring.close(file);
     }
-    assert_eq!(ring.places.iter().map(|place| place.is_changed).collect::<Vec<_>>(), [true; 2]);
+    assert_eq!(ring.folders.iter().map(|folder| folder.is_changed).collect::<Vec<_>>(), [true; 2]);
     finish(&mut ring, NameOperation::Sync).expect("synced");
-    assert_eq!(ring.places.iter().map(|place| place.is_changed).collect::<Vec<_>>(), [false; 2]);
+    assert_eq!(ring.folders.iter().map(|folder| folder.is_changed).collect::<Vec<_>>(), [false; 2]);
     finish(&mut ring, NameOperation::Sync).expect("nothing to do");
     for name in names {
         finish(&mut ring, NameOperation::Remove(name.to_owned())).expect("removed");
@@ -190,7 +190,7 @@ fn files_go_and_names_are_synced_in_the_background_in_both_folders() {
         assert_eq!(gone, Err(DiskError::NotFound { file: name.to_owned() }));
     }
     assert!(ring.list().expect("listed").is_empty());
-    assert_eq!(ring.places.iter().map(|place| place.is_changed).collect::<Vec<_>>(), [true; 2]);
+    assert_eq!(ring.folders.iter().map(|folder| folder.is_changed).collect::<Vec<_>>(), [true; 2]);
     // Dropped with one under way, it waits for that.
     ring.submit_names(NameOperation::Sync, 8).expect("submitted");
 }

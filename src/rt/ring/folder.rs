@@ -106,8 +106,8 @@ pub enum OpenError {
 }
 
 /// The log folder or the snapshot folder.
-pub(super) struct Place {
-    pub(super) folder: PathBuf,
+pub(super) struct LockedFolder {
+    pub(super) path: PathBuf,
     pub(super) directory: File,
     pub(super) direct: bool,
     pub(super) durability: Durability,
@@ -117,7 +117,7 @@ pub(super) struct Place {
     _lock: File,
 }
 
-impl Place {
+impl LockedFolder {
     /// Creates the folder if it is missing, and locks it. It starts as changed, because renames by the previous process
     /// may not be durable.
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
@@ -137,7 +137,7 @@ impl Place {
         let device = directory.metadata().map_err(failed("reading its metadata"))?.dev();
         let lock = lock_folder(folder)?;
         Ok(Self {
-            folder: folder.to_owned(),
+            path: folder.to_owned(),
             directory,
             direct: options.direct,
             durability: options.durability.unwrap_or_else(|| Durability::of_device(device)),
@@ -146,12 +146,12 @@ impl Place {
         })
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn join(&self, name: &str) -> PathBuf {
         assert!(
             !name.is_empty() && !name.contains('/') && name != "..",
             "invalid file name {name:?} in the data folder"
         );
-        self.folder.join(name)
+        self.path.join(name)
     }
 
     /// Makes the directory entries durable.
