@@ -12,6 +12,8 @@
 //! - Its first sleep stalls for tens of milliseconds (membarrier registration): paid in [`spawn`] before it returns.
 //! - Dropping an executor does not drop its tasks: at the end every task made with [`spawn_local`] is cancelled and dropped
 //!   here, so that sockets are closed.
+//! - Dropping an executor leaks its eventfd (DataDog/glommio issue 448). A process that starts executors repeatedly must
+//!   reuse them: see [`Options::is_pooled`].
 //!
 //! A panic in a task ends the executor's thread, and [`JoinHandle::join`] reports it. The other tasks are leaked, but
 //! their connections are shut down, and an [`Alarm`] notifies dependent threads. The server binary exits on any panic.
@@ -20,18 +22,17 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
-use std::io;
 use std::mem::ManuallyDrop;
 use std::os::fd::{FromRawFd, IntoRawFd};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
 use futures_lite::AsyncReadExt;
-use futures_lite::future::FutureExt;
+use futures_lite::future::{BoxedLocal, FutureExt};
 use glommio::net::UnixStream;
 use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
 use socket2::Socket;
@@ -62,6 +63,9 @@ pub struct Options {
     pub turn: Duration,
     /// Raised if the executor ends by a panic.
     pub alarm: Option<Alarm>,
+    /// After [`JoinHandle::join`], the executor and its thread stay idle in a pool, for the next [`spawn`] with the same
+    /// name and settings. The pool holds at most as many executors as once ran at the same time.
+    pub is_pooled: bool,
 }
 
 /// A callback that runs when a thread panics, to notify the threads that depend on it.
@@ -98,11 +102,17 @@ impl Drop for AlarmGuard {
     }
 }
 
-/// Shuts down the thread's connections on a panic. Their peers would otherwise keep waiting.
-struct ShutAll;
+/// If an executor's thread panics, raises the alarm and shuts down the thread's connections. Their peers would otherwise
+/// keep waiting.
+#[derive(Default)]
+struct PanicGuard {
+    alarm: Cell<Option<AlarmGuard>>,
+}
 
-impl Drop for ShutAll {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
+        // Connections close after the alarm, so the cause is known by the time a peer sees the close.
+        drop(self.alarm.take());
         if thread::panicking() {
             open_sockets::shut_down_all();
         }
@@ -118,6 +128,7 @@ impl Default for Options {
             ring_depth: 4096,
             io_memory: 64 * 1024,
             alarm: None,
+            is_pooled: false,
             turn: Duration::from_micros(300),
         }
     }
@@ -168,89 +179,177 @@ pub struct Panicked {
 /// A running executor. Dropping the handle detaches it.
 #[derive(Debug)]
 pub struct JoinHandle {
-    name: String,
-    thread: thread::JoinHandle<()>,
+    worker: Worker,
+    /// Keeps the thread of a pooled executor waiting for its next job.
+    jobs: Option<flume::Sender<Job>>,
 }
 
 impl JoinHandle {
     /// Waits until the executor's future is done and its tasks are dropped.
     pub fn join(self) -> Result<(), Panicked> {
-        self.thread.join().map_err(|_| Panicked { name: self.name })
+        let Self { worker, jobs } = self;
+        if let (Ok(()), Some(jobs)) = (worker.finished.recv(), jobs) {
+            pool().push((worker, jobs));
+            return Ok(());
+        }
+        worker.thread.join().map_err(|_| Panicked { name: worker.settings.name })
     }
 
-    /// Whether the thread has ended.
+    /// Whether the executor's future is done or has panicked.
     pub fn is_finished(&self) -> bool {
-        self.thread.is_finished()
+        !self.worker.finished.is_empty() || self.worker.thread.is_finished()
     }
 }
 
-/// Runs the future that `make` returns on a new executor, on a thread called `name`, pinned to `core` if given. Returns when
-/// the executor is up (its rings made, its first sleep done) and `make` is about to be called.
+/// Runs the future that `make` returns on an executor of its own, on a thread called `name`, pinned to `core` if given.
+/// Returns when the executor is up (its rings made, its first sleep done) and `make` is about to be called.
 ///
-/// When the future is done, all tasks of the executor are cancelled and dropped, and the thread ends.
+/// When the future is done, all tasks of the executor are cancelled and dropped. The thread then ends, unless the
+/// executor is pooled.
 pub fn spawn<F, M>(name: &str, core: Option<usize>, options: Options, make: M) -> Result<JoinHandle, StartError>
 where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
     check_io_uring()?;
-    let other = |error: io::Error| StartError::Other { name: name.to_owned(), message: error.to_string() };
-    let (bell, ear) = Bell::for_executor().map_err(other)?;
-    let (report, started) = mpsc::sync_channel(1);
-    let executor_name = name.to_owned();
-    let thread = thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(move || {
-            // Dropped last: connections close after the alarm, so the cause is known by the time a peer sees the close.
-            let _shut = ShutAll;
-            let _guard = options.alarm.as_ref().map(Alarm::guard);
-            // Without the filter the executor is correct, but slower.
-            if let Err(error) = barrier::spare_others() {
-                tracing::debug!(
-                    target: "server",
-                    %error, "cannot install a seccomp filter, so each sleep of {executor_name} interrupts the other cores"
-                );
-            }
-            let executor = match build(&executor_name, core, &options) {
-                Ok(executor) => executor,
-                Err(error) => {
-                    let _ = report.send(Err(error));
-                    return;
-                }
-            };
-            limits::take_short_turns(options.turn);
-            executor.run(async move {
-                glommio::timer::sleep(Duration::from_millis(1)).await;
-                let local = Local::install(bell);
-                let hear = spawn_raw(answer_bell(Rc::clone(&local), adopt(ear)));
-                let tick = spawn_raw(keep_ticking(options.tick));
-                drop(local);
-                let _ = report.send(Ok(()));
-                make().await;
-                drop_all_tasks().await;
-                tick.cancel().await;
-                hear.cancel().await;
-                // Run one more turn to cancel the dropped tasks' operations before the rings are destroyed.
-                glommio::timer::sleep(Duration::from_millis(1)).await;
-                Local::uninstall();
-            });
-        })
-        .map_err(other)?;
-    match started.recv() {
-        Ok(Ok(())) => Ok(JoinHandle { name: name.to_owned(), thread }),
-        Ok(Err(error)) => Err(error),
-        Err(_) => Err(StartError::Other { name: name.to_owned(), message: "its thread panicked at start".to_owned() }),
+    let Options { spin, preempt, tick, ring_depth, io_memory, turn, alarm, is_pooled } = options;
+    let settings = Settings { name: name.to_owned(), core, spin, preempt, tick, ring_depth, io_memory, turn };
+    let (bell, ear) = Bell::for_executor().map_err(|error| settings.failed(&error))?;
+    let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
+    let (worker, jobs) = idle.map_or_else(|| Worker::start(settings), Ok)?;
+    let job = Job { alarm, make: Box::new(move || Box::pin(run_job(bell, ear, make))) };
+    // If the thread has panicked, `join` reports it.
+    let _ = jobs.send(job);
+    Ok(JoinHandle { worker, jobs: is_pooled.then_some(jobs) })
+}
+
+/// The options that are fixed for the life of an executor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Settings {
+    name: String,
+    core: Option<usize>,
+    spin: Duration,
+    preempt: Duration,
+    tick: Duration,
+    ring_depth: usize,
+    io_memory: usize,
+    turn: Duration,
+}
+
+impl Settings {
+    fn failed(&self, error: &dyn fmt::Display) -> StartError {
+        StartError::Other { name: self.name.clone(), message: error.to_string() }
     }
 }
 
-fn build(name: &str, core: Option<usize>, options: &Options) -> Result<glommio::LocalExecutor, StartError> {
+/// The work of one [`spawn`].
+struct Job {
+    alarm: Option<Alarm>,
+    make: Box<dyn FnOnce() -> BoxedLocal<()> + Send>,
+}
+
+/// A thread that runs jobs on its executor, one after another, until the sender of the jobs is dropped.
+#[derive(Debug)]
+struct Worker {
+    settings: Settings,
+    thread: thread::JoinHandle<()>,
+    /// Receives a message after each job. Disconnects if the thread panics.
+    finished: flume::Receiver<()>,
+}
+
+impl Worker {
+    /// Returns when the executor is up. Leaves no thread running if it fails.
+    fn start(settings: Settings) -> Result<(Self, flume::Sender<Job>), StartError> {
+        let (jobs, pending_jobs) = flume::bounded(1);
+        let (report_start, started) = flume::bounded(1);
+        let (report_finish, finished) = flume::bounded(1);
+        let own_settings = settings.clone();
+        let thread = thread::Builder::new()
+            .name(settings.name.clone())
+            .spawn(move || work(&own_settings, &pending_jobs, &report_start, &report_finish))
+            .map_err(|error| settings.failed(&error))?;
+        match started.recv().unwrap_or_else(|_| Err(settings.failed(&"its thread panicked at start"))) {
+            Ok(()) => Ok((Self { settings, thread, finished }, jobs)),
+            Err(error) => {
+                let _ = thread.join();
+                Err(error)
+            }
+        }
+    }
+}
+
+/// The idle pooled executors.
+fn pool() -> MutexGuard<'static, Vec<(Worker, flume::Sender<Job>)>> {
+    static POOL: Mutex<Vec<(Worker, flume::Sender<Job>)>> = Mutex::new(Vec::new());
+    POOL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn take_from_pool(settings: &Settings) -> Option<(Worker, flume::Sender<Job>)> {
+    let mut pool = pool();
+    let index = pool.iter().position(|(worker, _)| worker.settings == *settings)?;
+    Some(pool.swap_remove(index))
+}
+
+/// The body of a [`Worker`]'s thread.
+fn work(
+    settings: &Settings,
+    jobs: &flume::Receiver<Job>,
+    started: &flume::Sender<Result<(), StartError>>,
+    finished: &flume::Sender<()>,
+) {
+    // The guard and the channels live outside the future, because a panic in another task leaks the future.
+    let guard = PanicGuard::default();
+    // Without the filter the executor is correct, but slower.
+    if let Err(error) = barrier::spare_others() {
+        tracing::debug!(
+            target: "server",
+            %error, "cannot install a seccomp filter, so each sleep of {} interrupts the other cores", settings.name
+        );
+    }
+    let executor = match build(settings) {
+        Ok(executor) => executor,
+        Err(error) => {
+            let _ = started.send(Err(error));
+            return;
+        }
+    };
+    limits::take_short_turns(settings.turn);
+    executor.run(async {
+        glommio::timer::sleep(Duration::from_millis(1)).await;
+        let tick = spawn_raw(keep_ticking(settings.tick));
+        let _ = started.send(Ok(()));
+        // This blocks the thread. Between two jobs no task has work to do.
+        while let Ok(job) = jobs.recv() {
+            guard.alarm.set(job.alarm.as_ref().map(Alarm::guard));
+            drop(job.alarm);
+            (job.make)().await;
+            guard.alarm.set(None);
+            let _ = finished.send(());
+        }
+        tick.cancel().await;
+    });
+}
+
+/// Runs the future that `make` returns, and leaves no task on the executor.
+async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, ear: Socket, make: impl FnOnce() -> F) {
+    let hear = spawn_raw(answer_bell(Local::install(bell), adopt(ear)));
+    make().await;
+    drop_all_tasks().await;
+    hear.cancel().await;
+    // Run one more turn to cancel the dropped tasks' operations before the rings become idle or are destroyed.
+    glommio::timer::sleep(Duration::from_millis(1)).await;
+    Local::uninstall();
+}
+
+fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
+    let (name, core) = (settings.name.as_str(), settings.core);
     let placement = core.map_or(Placement::Unbound, Placement::Fixed);
     let built = LocalExecutorBuilder::new(placement)
         .name(name)
-        .spin_before_park(options.spin)
-        .preempt_timer(options.preempt)
-        .ring_depth(options.ring_depth)
-        .io_memory(options.io_memory)
+        .spin_before_park(settings.spin)
+        .preempt_timer(settings.preempt)
+        .ring_depth(settings.ring_depth)
+        .io_memory(settings.io_memory)
         .blocking_thread_pool_placement(PoolPlacement::Unbound(1))
         .make();
     built.map_err(|error| match (error, core) {
@@ -268,7 +367,13 @@ fn build(name: &str, core: Option<usize>, options: &Options) -> Result<glommio::
         (error, Some(core)) if is_einval(&error) => {
             StartError::Core { name: name.to_owned(), core, message: error.to_string() }
         }
-        (error, _) => StartError::Other { name: name.to_owned(), message: error.to_string() },
+        // The kernel counts the rings of all of this user's processes against the limit of locked memory.
+        (glommio::GlommioError::IoError(source), _)
+            if matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE)) =>
+        {
+            UringError::Limits { source }.into()
+        }
+        (error, _) => settings.failed(&error),
     })
 }
 
@@ -597,6 +702,27 @@ mod tests {
         .expect("starts");
         handle.join().expect("ends well");
         assert_eq!(dropped.load(Ordering::SeqCst), 10);
+    }
+
+    #[test]
+    fn a_pooled_executor_is_reused_until_it_panics() {
+        let run = |panics: bool| {
+            let (report, thread) = flume::bounded(1);
+            let options = Options { is_pooled: true, ring_depth: 8, ..Options::default() };
+            let handle = spawn("pooled", None, options, move || async move {
+                assert_eq!(tasks_alive(), 0, "the previous job has left a task");
+                report.send(thread::current().id()).expect("the test waits");
+                spawn_local(sleep(Duration::from_secs(3600)));
+                spawn_local(async move { assert!(!panics, "on purpose") });
+                yield_now().await;
+                sleep(Duration::from_millis(1)).await;
+            });
+            assert_eq!(handle.expect("starts").join().is_err(), panics);
+            thread.recv().expect("the job has run")
+        };
+        let first = run(false);
+        assert_eq!([run(false), run(true)], [first; 2]);
+        assert_ne!(run(false), first);
     }
 
     #[test]
