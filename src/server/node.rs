@@ -18,26 +18,27 @@ use thiserror::Error;
 use crate::admin::Word;
 use crate::ids::Zxid;
 use crate::pipeline::{Pipeline, TXN_OVERHEAD_BYTES};
-use crate::replica::{LOG_ROOM_BESIDES_BYTES, Now, Replica};
+use crate::replica::{self, LOG_ROOM_BESIDES_BYTES, Now, Replica};
 use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
-use crate::rt::inbox::{self, Sender};
+use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::listener::{BindError, Listener};
 use crate::rt::ring::OpenError;
 use crate::rt::{clock, limits, process};
 use crate::session::{Sessions, first_id};
 use crate::storage::StorageError;
+use crate::storage::core::LogCore;
 use crate::storage::disk::BLOCK_LEN;
 use crate::storage::log::format::SEGMENT_LEN_MAX;
 use crate::zab::{History, HistoryOptions};
 
-use super::acceptor::{Doorman, Limits};
+use super::acceptor::{ClientPlaces, Doorman, Limits};
 use super::disk_watch::DiskWatch;
-use super::log_thread::{self, Ended, LogMessage};
-use super::options::Options;
+use super::log_thread::{self, Ended, LogCommand, LogMessage};
+use super::options::{ConfigStore, EnsembleOptions, Options};
 use super::peers;
 use super::replica_shell::{self, EnsembleWiring, Recovery, Wiring};
-use super::shard::{self, Door, SharedCounts, ToReplicaInbox};
-use super::storage_folder;
+use super::shard::{self, Door, SharedCounts, ToReplicaInbox, ToShardInbox};
+use super::storage_folder::{self, Folder, Recovered};
 
 /// Capacity of a shard's inbox. Messages are batches, so a small number is enough.
 const SHARD_INBOX_MAX: usize = 1024;
@@ -81,6 +82,30 @@ pub enum StartError {
     /// A thread could not be started.
     #[error("a thread could not be started: {0}")]
     Thread(std::io::Error),
+}
+
+/// Entries per ring of an embedded server's executor. The kernel counts rings as locked memory. With this depth a server
+/// needs about 300 KiB, so the usual limit of 8 MiB is enough for more than 20 servers.
+const EMBEDDED_RING_DEPTH: usize = 256;
+
+/// Whether a server has its process to itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hosting {
+    /// The process runs this one server until it exits.
+    Dedicated,
+    /// The process may start many servers, many times. The replica shares the first shard's executor, which has small
+    /// rings and is reused by the next server.
+    Embedded,
+}
+
+impl Hosting {
+    fn executor_options(self) -> executor::Options {
+        let defaults = executor::Options::default();
+        match self {
+            Self::Dedicated => defaults,
+            Self::Embedded => executor::Options { ring_depth: EMBEDDED_RING_DEPTH, is_pooled: true, ..defaults },
+        }
+    }
 }
 
 /// A running server. If dropped, it keeps running until the process exits. [`Server::stop`] shuts it down cleanly.
@@ -138,26 +163,224 @@ fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> 
     }
 }
 
+/// Makes the limits on log records, transactions and proposals agree with each other.
+fn align_lengths(options: &mut Options) {
+    // A member must log any record that other servers accept. On a standalone server a request creates one record, or
+    // two if its session is upgraded to a global one.
+    let record_len = match &options.ensemble {
+        Some(_) => options.storage.record_len_max,
+        None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
+    };
+    let storage = options.storage.clone().with_room_besides(LOG_ROOM_BESIDES_BYTES);
+    options.storage = storage.with_short_segments(record_len, LOG_ROOM_BESIDES_BYTES);
+    let record_len_max = options.storage.record_len_max;
+    let txn_bytes_max = &mut options.pipeline.txn_bytes_max;
+    *txn_bytes_max = record_len_max.saturating_sub(TXN_OVERHEAD_BYTES).min(*txn_bytes_max);
+    if let Some(ensemble) = &mut options.ensemble {
+        // A leader's proposal must fit into one log record.
+        let bytes_max = &mut ensemble.replica.packet_bytes_max;
+        *bytes_max = record_len_max.min(*bytes_max);
+    }
+}
+
+/// The parts that only an ensemble member has.
+struct MemberParts {
+    replica: replica::EnsembleOptions,
+    wiring: EnsembleWiring,
+    config_store: Option<Arc<dyn ConfigStore>>,
+}
+
+/// Opens the election port and takes the ensemble options out of `options`. Returns `None` for a standalone server.
+fn take_member_parts(options: &mut Options, doorman: Sender<ClientPlaces>) -> Result<Option<MemberParts>, StartError> {
+    let Some(EnsembleOptions { mut replica, peers, config_store }) = options.ensemble.take() else { return Ok(None) };
+    let election_port = peers::open_election_port(&peers)?;
+    replica.data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
+    replica.data_folders.dedup();
+    let wiring = EnsembleWiring { peers, election_port, log_folder: options.log_folder.clone(), doorman };
+    Ok(Some(MemberParts { replica, wiring, config_store }))
+}
+
+/// Builds the replica from the recovered state. Also returns the log core, which the log thread takes over.
+fn build_replica(
+    options: &Options,
+    member: Option<replica::EnsembleOptions>,
+    recovered: Recovered,
+) -> (Replica, LogCore) {
+    let now = Now { instant: clock::now(), wall: clock::wall() };
+    let mut sessions = Sessions::new(options.shard.tick_ms, first_id(options.server_id, now.wall));
+    for (session, timeout_ms) in recovered.sessions {
+        sessions.add(session, timeout_ms, None, now.instant);
+    }
+    let zxid = recovered.tree.view().zxid();
+    let mut pipeline = Pipeline::new(options.pipeline.clone(), recovered.tree, sessions, zxid);
+    if options.session_keys {
+        pipeline.use_session_keys(process::random_bytes());
+    }
+    let mut replica = match member {
+        None => Replica::new(options.replica.clone(), pipeline, now),
+        Some(member) => {
+            let history = history(member.history, zxid, recovered.history);
+            Replica::join(options.replica.clone(), member, pipeline, recovered.epochs, history, now)
+        }
+    };
+    replica.note_snapshot_len(recovered.snapshot_len);
+    (replica, recovered.core)
+}
+
+/// The sending ends of all threads' inboxes.
+#[derive(Clone)]
+struct Senders {
+    log: Sender<LogCommand>,
+    replica: Sender<ToReplicaInbox>,
+    shards: Vec<Sender<ToShardInbox>>,
+    has_failed: Arc<AtomicBool>,
+}
+
+/// The receiving ends of [`Senders`].
+struct Inboxes {
+    log: Receiver<LogCommand>,
+    replica: Receiver<ToReplicaInbox>,
+    shards: Vec<Receiver<ToShardInbox>>,
+}
+
+impl Senders {
+    fn new(shard_count: usize) -> (Self, Inboxes) {
+        let (log, log_inbox) = inbox::channel(LOG_INBOX_MAX);
+        let (replica, replica_inbox) = inbox::channel(REPLICA_INBOX_MAX);
+        let (shards, shard_inboxes) = (0..shard_count).map(|_| inbox::channel(SHARD_INBOX_MAX)).unzip();
+        let inboxes = Inboxes { log: log_inbox, replica: replica_inbox, shards: shard_inboxes };
+        (Self { log, replica, shards, has_failed: Arc::default() }, inboxes)
+    }
+
+    /// Stops all threads because one has failed. A partial server would accept connections and never respond.
+    fn abort(&self) {
+        self.has_failed.store(true, Ordering::SeqCst);
+        self.log.close();
+        self.replica.close();
+        self.shards.iter().for_each(Sender::close);
+    }
+
+    /// Aborts the server if a thread panics.
+    fn alarm(&self) -> Alarm {
+        let senders = self.clone();
+        Alarm::new(move || senders.abort())
+    }
+}
+
+/// The state that the log thread takes over.
+struct LogParts {
+    folder: Folder,
+    core: LogCore,
+    config_store: Option<Arc<dyn ConfigStore>>,
+    inbox: Receiver<LogCommand>,
+    disk_watch: Arc<DiskWatch>,
+}
+
+fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<thread::JoinHandle<Ended>, StartError> {
+    let LogParts { folder, core, config_store, mut inbox, disk_watch } = parts;
+    inbox.attach_doorbell(&folder.doorbell);
+    let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
+    let (disk, how, sync_warning) = (folder.disk, storage_folder::how_to_recover(options), options.sync_warning);
+    limits::spawn_thread("zoo-log", options.cores.log, move || {
+        let _guard = alarm.guard();
+        limits::take_short_turns(LOG_TURN);
+        let ended =
+            log_thread::run(disk, core, &how, config_store.as_deref(), inbox, &reports, (&disk_watch, sync_warning));
+        if matches!(ended, Ended::Failed(_)) {
+            has_failed.store(true, Ordering::SeqCst);
+            let _ = reports.send_blocking(ToReplicaInbox::Log(LogMessage::Failed));
+        }
+        ended
+    })
+    .map_err(StartError::Thread)
+}
+
+/// The state that the executors take over.
+struct ExecutorParts {
+    replica: Replica,
+    replica_inbox: Receiver<ToReplicaInbox>,
+    wiring: Wiring,
+    shard_inboxes: Vec<Receiver<ToShardInbox>>,
+    doors: Vec<OpenDoor>,
+    doorman_inbox: Receiver<ClientPlaces>,
+}
+
+/// Starts the replica and the shards. Adds each executor to `started`, so that the caller can stop them if a later one
+/// fails to start.
+fn spawn_executors(
+    options: Options,
+    hosting: Hosting,
+    parts: ExecutorParts,
+    senders: &Senders,
+    started: &mut Vec<JoinHandle>,
+) -> Result<(), StartError> {
+    let ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox } = parts;
+    let cores = &options.cores;
+    let executor_options =
+        |turn| executor::Options { spin: cores.spin, turn, alarm: Some(senders.alarm()), ..hosting.executor_options() };
+    let (standing, version, shared) = (replica.standing(), replica.published_version().clone(), wiring.shared.clone());
+    let replica = move || replica_shell::run(replica, replica_inbox, wiring);
+    // If the first shard and the replica share a core, they also share an executor. Their messages then need no thread
+    // wake-up.
+    let shares_core = cores.replica.is_some() && cores.shards.first() == Some(&cores.replica);
+    let mut with_shard = None;
+    if shares_core || hosting == Hosting::Embedded {
+        with_shard = Some(replica);
+    } else {
+        started.push(executor::spawn("zoo-replica", cores.replica, executor_options(REPLICA_TURN), replica)?);
+    }
+
+    let shard_options = Arc::new(options.shard);
+    let limits = Limits {
+        per_address: options.connections_per_address_max,
+        total: options.connections_max,
+        files: limits::open_files().map_or(u64::MAX, |limit| limit.soft),
+    };
+    let mut doors = Some((doors, doorman_inbox));
+    let backlog = options.listen_backlog;
+    for (number, (core, inbox)) in cores.shards.iter().zip(shard_inboxes).enumerate() {
+        let number = u8::try_from(number).expect("there are at most 256 shards");
+        let (shard_options, shared, version) = (shard_options.clone(), shared.clone(), version.clone());
+        let (to_replica, to_shards) = (senders.replica.clone(), senders.shards.clone());
+        // The first shard accepts connections for all shards.
+        let doors = doors.take();
+        let replica = with_shard.take();
+        let run = move || async move {
+            if let Some((doors, doorman_inbox)) = doors {
+                let mut doorman = Doorman::new(limits, backlog, shared.clone(), to_shards.clone());
+                doors.into_iter().for_each(|(listener, door)| doorman.open(listener, door));
+                spawn_local(doorman.stay(doorman_inbox));
+            }
+            let inbox = (to_shards[usize::from(number)].clone(), inbox);
+            let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
+            match replica {
+                // A separate task would be dropped when this shard exits, before it has notified the other shards.
+                Some(replica) => drop(zip(replica(), shard).await),
+                None => shard.await,
+            }
+        };
+        started.push(executor::spawn(&format!("zoo-shard-{number}"), *core, executor_options(SHARD_TURN), run)?);
+    }
+    Ok(())
+}
+
 impl Server {
     /// Recovers the stored data and starts serving.
     ///
     /// # Errors
-    /// The error names the problem, its location and the remedy.
-    pub fn start(mut options: Options) -> Result<Self, StartError> {
+    /// The error names the problem, its location and the remedy. No thread, port or lock remains.
+    pub fn start(options: Options) -> Result<Self, StartError> {
+        Self::start_hosted(options, Hosting::Dedicated)
+    }
+
+    /// Like [`Server::start`], for a server that may share its process.
+    pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
         if let Err(error) = limits::raise_open_files() {
             tracing::warn!(target: "server", %error, "the limit of open files could not be raised");
         }
-        // A member must log any record that other servers accept. On a standalone server a request creates one record,
-        // or two if its session is upgraded to a global one.
-        let record_len = match &options.ensemble {
-            Some(_) => options.storage.record_len_max,
-            None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
-        };
-        options.storage = options
-            .storage
-            .with_room_besides(LOG_ROOM_BESIDES_BYTES)
-            .with_short_segments(record_len, LOG_ROOM_BESIDES_BYTES);
+        align_lengths(&mut options);
         let mut folder = storage_folder::open(&options)?;
+        let is_direct = folder.is_direct;
         let begun = clock::now();
         let recovered = storage_folder::recover(&mut folder, &options)?;
         let recovery = Recovery {
@@ -166,166 +389,53 @@ impl Server {
             log_took: recovered.log_took,
             transactions: recovered.transactions,
         };
+
         let (doors, [address, secure_address]) = open_doors(&options)?;
-        let (to_doorman, doorman_inbox) = inbox::channel(DOORMAN_INBOX_MAX);
-        let mut config_store = None;
-        let ensemble = match options.ensemble.take() {
-            None => None,
-            Some(mut ensemble) => {
-                config_store = ensemble.config_store.take();
-                let election_port = peers::open_election_port(&ensemble.peers)?;
-                // A leader's proposal must fit into one log record.
-                let bytes_max = &mut ensemble.replica.packet_bytes_max;
-                *bytes_max = options.storage.record_len_max.min(*bytes_max);
-                let mut data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
-                data_folders.dedup();
-                ensemble.replica.data_folders = data_folders;
-                let log_folder = options.log_folder.clone();
-                let wiring = EnsembleWiring { peers: ensemble.peers, election_port, log_folder, doorman: to_doorman };
-                Some((ensemble.replica, wiring))
-            }
-        };
-        let txn_bytes_max = &mut options.pipeline.txn_bytes_max;
-        *txn_bytes_max = options.storage.record_len_max.saturating_sub(TXN_OVERHEAD_BYTES).min(*txn_bytes_max);
         let about = Arc::make_mut(&mut options.shard.about);
         about.client_port = address.map_or(0, |address| address.port());
         about.told.conf.secure_client_port = secure_address.map_or(-1, |address| address.port().into());
-        let is_direct = folder.is_direct;
-
-        let (to_replica, replica_inbox) = inbox::channel(REPLICA_INBOX_MAX);
-        let (to_log, mut log_inbox) = inbox::channel(LOG_INBOX_MAX);
-        let mut to_shards = Vec::new();
-        let mut shard_inboxes = Vec::new();
-        for _ in &options.cores.shards {
-            let (sender, receiver) = inbox::channel(SHARD_INBOX_MAX);
-            to_shards.push(sender);
-            shard_inboxes.push(receiver);
-        }
-
-        // If one thread fails, stop the others. A partial server would accept connections and never respond.
-        let has_failed = Arc::new(AtomicBool::new(false));
-        let alarm = {
-            let (has_failed, to_replica, to_shards) = (has_failed.clone(), to_replica.clone(), to_shards.clone());
-            let to_log = to_log.clone();
-            Alarm::new(move || {
-                has_failed.store(true, Ordering::SeqCst);
-                to_log.close();
-                to_replica.close();
-                to_shards.iter().for_each(Sender::close);
-            })
+        let (to_doorman, doorman_inbox) = inbox::channel(DOORMAN_INBOX_MAX);
+        let (member, ensemble, config_store) = match take_member_parts(&mut options, to_doorman)? {
+            Some(parts) => (Some(parts.replica), Some(parts.wiring), parts.config_store),
+            None => (None, None, None),
         };
 
-        log_inbox.attach_doorbell(&folder.doorbell);
-        let (reports, failed, log_alarm) = (to_replica.clone(), has_failed.clone(), alarm.clone());
-        let (disk, core, how) = (folder.disk, recovered.core, storage_folder::how_to_recover(&options));
-        let sync_warning = options.sync_warning;
+        let (replica, core) = build_replica(&options, member, recovered);
+        let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_watch = Arc::new(DiskWatch::default());
-        let watch = disk_watch.clone();
-        let log = limits::spawn_thread("zoo-log", options.cores.log, move || {
-            let _guard = log_alarm.guard();
-            limits::take_short_turns(LOG_TURN);
-            let ended =
-                log_thread::run(disk, core, &how, config_store.as_deref(), log_inbox, &reports, (&watch, sync_warning));
-            if matches!(ended, Ended::Failed(_)) {
-                failed.store(true, Ordering::SeqCst);
-                let _ = reports.send_blocking(ToReplicaInbox::Log(LogMessage::Failed));
-            }
-            ended
-        })
-        .map_err(StartError::Thread)?;
+        let log_parts = LogParts { folder, core, config_store, inbox: inboxes.log, disk_watch: disk_watch.clone() };
+        let mut server = Self {
+            address: address.or(secure_address).expect("a server has a client port"),
+            secure_address,
+            is_direct,
+            shared: Arc::new(SharedCounts::new(options.cores.shards.len(), replica.published_version())),
+            to_replica: senders.replica.clone(),
+            has_failed: senders.has_failed.clone(),
+            log: spawn_log(&options, log_parts, &senders)?,
+            executors: Vec::new(),
+        };
 
-        let now = Now { instant: clock::now(), wall: clock::wall() };
-        let mut sessions = Sessions::new(options.shard.tick_ms, first_id(options.server_id, now.wall));
-        for (session, timeout_ms) in recovered.sessions {
-            sessions.add(session, timeout_ms, None, now.instant);
-        }
-        let zxid = recovered.tree.view().zxid();
-        let mut pipeline = Pipeline::new(options.pipeline.clone(), recovered.tree, sessions, zxid);
-        if options.session_keys {
-            pipeline.use_session_keys(process::random_bytes());
-        }
-        let (mut replica, ensemble) = match ensemble {
-            None => (Replica::new(options.replica.clone(), pipeline, now), None),
-            Some((member, wiring)) => {
-                let history = history(member.history, zxid, recovered.history);
-                (Replica::join(options.replica.clone(), member, pipeline, recovered.epochs, history, now), Some(wiring))
-            }
-        };
-        replica.note_snapshot_len(recovered.snapshot_len);
-        let (standing, version) = (replica.standing(), replica.published_version().clone());
-        let shared = Arc::new(SharedCounts::new(options.cores.shards.len(), &version));
-        let executor_options = |turn| executor::Options {
-            spin: options.cores.spin,
-            turn,
-            alarm: Some(alarm.clone()),
-            ..executor::Options::default()
-        };
         let wiring = Wiring {
-            shards: to_shards.clone(),
-            shared: shared.clone(),
-            log: to_log,
+            shards: senders.shards.clone(),
+            shared: server.shared.clone(),
+            log: senders.log.clone(),
             tick: Duration::from_millis(u64::from((options.shard.tick_ms / 4).clamp(20, 500))),
             drain_timeout: options.shard.drain_timeout,
             recovery,
             ensemble,
             disk_watch,
-            sync_warning,
+            sync_warning: options.sync_warning,
             is_monitored: options.shard.words.allows(Word::Mntr),
         };
-        // If the first shard and the replica share a core, they also share an executor. Their messages then need no
-        // thread wake-up.
-        let is_shared = options.cores.replica.is_some() && options.cores.shards.first() == Some(&options.cores.replica);
-        let replica = move || replica_shell::run(replica, replica_inbox, wiring);
-        let (mut with_shard, mut executors) = (None, Vec::new());
-        if is_shared {
-            with_shard = Some(replica);
-        } else {
-            executors.push(executor::spawn(
-                "zoo-replica",
-                options.cores.replica,
-                executor_options(REPLICA_TURN),
-                replica,
-            )?);
+        let (replica_inbox, shard_inboxes) = (inboxes.replica, inboxes.shards);
+        let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox };
+        if let Err(error) = spawn_executors(options, hosting, parts, &senders, &mut server.executors) {
+            senders.abort();
+            // The start error is the cause of any other failure.
+            let _ = server.wait();
+            return Err(error);
         }
-
-        let shard_options = Arc::new(options.shard);
-        let limits = Limits {
-            per_address: options.connections_per_address_max,
-            total: options.connections_max,
-            files: limits::open_files().map_or(u64::MAX, |limit| limit.soft),
-        };
-        let mut doors = Some((doors, doorman_inbox));
-        let backlog = options.listen_backlog;
-        for (number, (core, inbox)) in options.cores.shards.iter().zip(shard_inboxes).enumerate() {
-            let number = u8::try_from(number).expect("there are at most 256 shards");
-            let (shard_options, shared, version) = (shard_options.clone(), shared.clone(), version.clone());
-            let (to_replica, to_shards) = (to_replica.clone(), to_shards.clone());
-            // The first shard accepts connections for all shards.
-            let doors = doors.take();
-            let replica = with_shard.take();
-            executors.push(executor::spawn(
-                &format!("zoo-shard-{number}"),
-                *core,
-                executor_options(SHARD_TURN),
-                move || async move {
-                    if let Some((doors, doorman_inbox)) = doors {
-                        let mut doorman = Doorman::new(limits, backlog, shared.clone(), to_shards.clone());
-                        doors.into_iter().for_each(|(listener, door)| doorman.open(listener, door));
-                        spawn_local(doorman.stay(doorman_inbox));
-                    }
-                    let inbox = (to_shards[usize::from(number)].clone(), inbox);
-                    let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
-                    match replica {
-                        // A separate task would be dropped when this shard exits, before it has notified the other
-                        // shards.
-                        Some(replica) => drop(zip(replica(), shard).await),
-                        None => shard.await,
-                    }
-                },
-            )?);
-        }
-        let address = address.or(secure_address).expect("a server has a door");
-        Ok(Self { address, secure_address, is_direct, shared, to_replica, has_failed, log, executors })
+        Ok(server)
     }
 
     /// The plaintext listen address, or the TLS address if there is no plaintext port.
