@@ -67,4 +67,3 @@ pub mod wire;
 pub mod zab;
 
 pub use server::ZookeeperServer;
-pub use storage::Storage;

@@ -18,7 +18,7 @@ use zoo_server::storage::dump;
 use zoo_server::storage::log::format::{frame_field, segment_field};
 use zoo_server::storage::sim_disk::SimDisk;
 use zoo_server::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, field};
-use zoo_server::storage::{Storage, StorageOptions};
+use zoo_server::storage::{DurableTree, DurableTreeOptions};
 use zoo_server::time::WallTime;
 
 /// Checksums without optimisation are slow.
@@ -38,10 +38,11 @@ impl Random {
 /// Small, but with everything: a segment with two frames, and a snapshot with sessions, lists and znodes.
 fn seeds() -> Vec<Vec<u8>> {
     let disk = SimDisk::new(1);
-    let mut options = StorageOptions::new(9);
+    let mut options = DurableTreeOptions::new(9);
     options.core.segment_len = 16 << 10;
     options.core.record_len_max = 1 << 10;
-    let mut storage = Storage::over(Box::new(disk.clone()), options, Box::new(|| WallTime(5))).expect("a new folder");
+    let mut storage =
+        DurableTree::over(Box::new(disk.clone()), options, Box::new(|| WallTime(5))).expect("a new folder");
     storage.create("/a", b"data", 1).expect("a new znode");
     storage.create("/a/b", &[7; 600], 0).expect("a new znode");
     storage.snapshot().expect("no fault");

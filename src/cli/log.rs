@@ -338,7 +338,7 @@ mod tests {
     use crate::storage::disk::Disk;
     use crate::storage::log::BatchBuilder;
     use crate::storage::sim_disk::SimDisk;
-    use crate::storage::{Storage, StorageOptions};
+    use crate::storage::{DurableTree, DurableTreeOptions};
     use crate::time::WallTime;
     use crate::wire::acl::AclList;
     use crate::wire::op::OpCode;
@@ -347,11 +347,11 @@ mod tests {
     /// A data folder with five changes and a snapshot after the fourth.
     fn folder() -> tempfile::TempDir {
         let disk = SimDisk::new(1);
-        let mut options = StorageOptions::new(0x5eed);
+        let mut options = DurableTreeOptions::new(0x5eed);
         options.core.segment_len = 1 << 20;
         options.core.record_len_max = 64 << 10;
-        let mut storage =
-            Storage::over(Box::new(disk.clone()), options, Box::new(|| WallTime(1_795_358_808_123))).expect("opened");
+        let mut storage = DurableTree::over(Box::new(disk.clone()), options, Box::new(|| WallTime(1_795_358_808_123)))
+            .expect("opened");
         for path in ["/a", "/b", "/c", "/d"] {
             storage.create(path, b"data of it", 0).expect("created");
         }
@@ -449,7 +449,7 @@ mod tests {
     fn a_log_that_is_whole_and_makes_another_tree_is_not_sound() {
         let mut disk = SimDisk::new(1);
         let empty = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder");
-        let mut options = StorageOptions::new(0x5eed);
+        let mut options = DurableTreeOptions::new(0x5eed);
         options.core.segment_len = 1 << 20;
         options.core.record_len_max = 64 << 10;
         let mut core = LogCore::open(&mut disk, options.core, &empty.tail, 0x5eed).expect("opened");

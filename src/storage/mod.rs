@@ -12,7 +12,7 @@
 //! | [`recovery`] | loads the newest valid snapshot, then replays the log |
 //! | [`epochs`] | accepted and current epoch of an ensemble member |
 //! | [`core`] | the only writer: a state machine for appends, segments, snapshots and purging |
-//! | [`front_door`] | high-level API: an embedded, durable tree |
+//! | [`durable_tree`] | log core, tree and recovery combined on one thread |
 //! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
 //! | [`dump`] | file inspection for operator tools |
 //! | [`sim_disk`] | in-memory disk with fault injection, for tests and the simulator |
@@ -21,9 +21,9 @@ pub mod apache;
 pub mod core;
 pub mod disk;
 pub mod dump;
+pub mod durable_tree;
 pub mod epochs;
 pub mod error;
-pub mod front_door;
 pub mod image;
 pub mod log;
 pub mod recovery;
@@ -31,7 +31,7 @@ pub mod sim_disk;
 pub mod snapshot;
 
 pub use core::{LogCore, Options};
+pub use durable_tree::{DurableTree, DurableTreeOptions, OperationError};
 pub use epochs::Epochs;
 pub use error::StorageError;
-pub use front_door::{OperationError, Storage, StorageOptions};
 pub use recovery::{Recovered, reload};

@@ -14,7 +14,7 @@ use zoo_server::rt::ring::{self, Ring};
 use zoo_server::storage::apache::export::{Target, export};
 use zoo_server::storage::disk::Disk;
 use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::{Storage, StorageOptions, recovery};
+use zoo_server::storage::{DurableTree, DurableTreeOptions, recovery};
 use zoo_server::time::WallTime;
 
 use crate::trace::Image;
@@ -86,7 +86,7 @@ impl Apache {
     pub(crate) fn written_at(last: u32, time_ms: i64) -> Self {
         let mut disk = SimDisk::new(1);
         let clock = Box::new(move || WallTime(time_ms));
-        let mut storage = Storage::over(Box::new(disk.clone()), small_segments(), clock).expect("opened");
+        let mut storage = DurableTree::over(Box::new(disk.clone()), small_segments(), clock).expect("opened");
         for zxid in 1..=last {
             storage.create(&format!("/{zxid}"), &[7; 900], 0).expect("created");
             if zxid == 2 {
@@ -107,8 +107,8 @@ impl Apache {
     }
 }
 
-pub(crate) fn small_segments() -> StorageOptions {
-    let mut options = StorageOptions::new(0x5eed);
+pub(crate) fn small_segments() -> DurableTreeOptions {
+    let mut options = DurableTreeOptions::new(0x5eed);
     options.core.segment_len = 1 << 20;
     options.core.record_len_max = 64 << 10;
     options

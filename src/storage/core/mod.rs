@@ -255,6 +255,11 @@ impl LogCore {
         append.into_iter().chain(background).min()
     }
 
+    /// Whether the disk has yet to complete an operation.
+    pub const fn has_io_in_flight(&self) -> bool {
+        self.append.is_some() || self.background.is_some()
+    }
+
     /// Whether a frame is in flight.
     pub const fn is_appending(&self) -> bool {
         self.append.is_some()

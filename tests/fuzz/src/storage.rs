@@ -10,7 +10,7 @@ use zoo_server::storage::recovery::{self, recover};
 use zoo_server::storage::sim_disk::SimDisk;
 use zoo_server::storage::snapshot::format::SnapshotWriter;
 use zoo_server::storage::snapshot::{SnapshotSource, snapshot_zxid};
-use zoo_server::storage::{Storage, StorageOptions};
+use zoo_server::storage::{DurableTree, DurableTreeOptions};
 use zoo_server::time::WallTime;
 use zoo_server::tree::{self, Tree};
 use zoo_server::wire::acl::AclList;
@@ -96,10 +96,11 @@ pub fn snapshot(bytes: &[u8]) -> u64 {
 /// Folders as the storage writes them: two segments, the marker, and a snapshot.
 fn written() -> Vec<(String, Vec<u8>)> {
     let disk = SimDisk::new(1);
-    let mut options = StorageOptions::new(9);
+    let mut options = DurableTreeOptions::new(9);
     options.core.segment_len = 16 << 10;
     options.core.record_len_max = 1 << 10;
-    let mut storage = Storage::over(Box::new(disk.clone()), options, Box::new(|| WallTime(5))).expect("a new folder");
+    let mut storage =
+        DurableTree::over(Box::new(disk.clone()), options, Box::new(|| WallTime(5))).expect("a new folder");
     for path in ["/a", "/a/b", "/c"] {
         storage.create(path, b"data", 1).expect("a new znode");
     }

@@ -7,7 +7,7 @@ use super::*;
 use crate::storage::apache::export::{Exported, Target, export};
 use crate::storage::recovery;
 use crate::storage::sim_disk::SimDisk;
-use crate::storage::{Storage, StorageOptions};
+use crate::storage::{DurableTree, DurableTreeOptions};
 use crate::time::WallTime;
 
 type Files = Rc<RefCell<BTreeMap<String, Vec<u8>>>>;
@@ -42,11 +42,11 @@ impl Target for Memory {
 /// A folder of ours with a snapshot after the fifth of eight changes.
 fn ours() -> SimDisk {
     let disk = SimDisk::new(1);
-    let mut options = StorageOptions::new(0x5eed);
+    let mut options = DurableTreeOptions::new(0x5eed);
     options.core.segment_len = 1 << 20;
     options.core.record_len_max = 64 << 10;
     let clock = Box::new(|| WallTime(1_795_358_808_123));
-    let mut storage = Storage::over(Box::new(disk.clone()), options, clock).expect("opened");
+    let mut storage = DurableTree::over(Box::new(disk.clone()), options, clock).expect("opened");
     for path in ["/a", "/a/b", "/c", "/d"] {
         storage.create(path, b"data of it", 0).expect("created");
     }

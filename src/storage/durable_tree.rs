@@ -1,8 +1,8 @@
-//! An embedded, durable tree: the high-level API of the storage module.
+//! A durable tree on any [`Disk`].
 //!
-//! [`Storage`] combines the log core, the tree and recovery, and runs on the calling thread. Every change is durable
-//! when its call returns, and the next [`Storage::over`] on the same directory recovers it. Use it to get ZooKeeper's
-//! data model without a server. The server drives the same components from its own threads.
+//! [`DurableTree`] combines the log core, the tree and recovery, and runs on the calling thread. Every change is durable
+//! when its call returns, and the next [`DurableTree::over`] on the same directory recovers it. The server drives the
+//! same components from its own threads. [`Storage`](crate::Storage) is the public form, on a real directory.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +23,9 @@ use crate::wire::op::OpCode;
 use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, SubTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// Options of a [`Storage`].
+/// Options of a [`DurableTree`].
 #[derive(Clone, Debug)]
-pub struct StorageOptions {
+pub struct DurableTreeOptions {
     /// Options of the log core.
     pub core: core::Options,
     /// Options of the tree.
@@ -36,7 +36,7 @@ pub struct StorageOptions {
     pub log_id: u64,
 }
 
-impl StorageOptions {
+impl DurableTreeOptions {
     /// The defaults, with this log id.
     pub fn new(log_id: u64) -> Self {
         let (core, tree) = (core::Options::default(), tree::Options::default());
@@ -94,13 +94,13 @@ impl From<DiskError> for OperationError {
 ///
 /// ```
 /// use zoo_server::storage::sim_disk::SimDisk;
-/// use zoo_server::storage::{OperationError, Storage, StorageOptions};
+/// use zoo_server::storage::{OperationError, DurableTree, DurableTreeOptions};
 /// use zoo_server::time::WallTime;
 ///
 /// // A disk in memory stands for the directory here.
 /// let disk = SimDisk::new(1);
 /// let open = |disk: &SimDisk| {
-///     Storage::over(Box::new(disk.clone()), StorageOptions::new(0x5eed), Box::new(|| WallTime(0)))
+///     DurableTree::over(Box::new(disk.clone()), DurableTreeOptions::new(0x5eed), Box::new(|| WallTime(0)))
 /// };
 ///
 /// let mut storage = open(&disk)?;
@@ -115,7 +115,7 @@ impl From<DiskError> for OperationError {
 /// assert_eq!((data, stat.version), (&b"two"[..], 2));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub struct Storage {
+pub struct DurableTree {
     disk: Box<dyn Disk>,
     core: LogCore,
     tree: Tree,
@@ -133,7 +133,7 @@ pub struct Storage {
     done: Vec<Completion>,
 }
 
-impl Storage {
+impl DurableTree {
     /// Opens the directory of `disk` and recovers its data. An empty directory yields a new tree. `clock` supplies the
     /// timestamps of changes.
     ///
@@ -141,7 +141,7 @@ impl Storage {
     /// If acknowledged data is missing or corrupted. The error names the file and the offset.
     pub fn over(
         mut disk: Box<dyn Disk>,
-        options: StorageOptions,
+        options: DurableTreeOptions,
         clock: Box<dyn FnMut() -> WallTime + Send>,
     ) -> Result<Self, StorageError> {
         let how = recovery::Options { tree: options.tree, ..recovery::Options::default() };
@@ -277,6 +277,17 @@ impl Storage {
         self.drive(|storage| storage.core.has_ended())
     }
 
+    /// Waits for the disk operations that continue in the background after a change, and starts no new ones.
+    ///
+    /// # Errors
+    /// [`OperationError::Failed`].
+    pub fn finish_io(&mut self) -> Result<(), OperationError> {
+        while self.failed.is_none() && !self.core.has_ended() && self.core.has_io_in_flight() {
+            self.collect_completions(true)?;
+        }
+        Ok(())
+    }
+
     /// Commits a transaction: reserves space, applies it to the tree, then writes it. The tree changes before the
     /// write, because the record contains its digest. If the write fails, this storage has failed anyway.
     fn change(&mut self, op: OpCode, txn: Txn<'_>) -> Result<(), OperationError> {
@@ -353,11 +364,14 @@ impl Storage {
             if done(self) {
                 return Ok(());
             }
-            self.disk.wait(!again, &mut self.done)?;
-            for completion in self.done.drain(..) {
-                self.core.complete(completion);
-            }
+            self.collect_completions(!again)?;
         }
+    }
+
+    fn collect_completions(&mut self, block: bool) -> Result<(), DiskError> {
+        self.disk.wait(block, &mut self.done)?;
+        self.done.drain(..).for_each(|completion| self.core.complete(completion));
+        Ok(())
     }
 
     fn take_report(&mut self, report: Report) {
@@ -391,23 +405,23 @@ mod tests {
     use super::super::sim_disk::SimDisk;
     use super::*;
 
-    fn options() -> StorageOptions {
+    fn options() -> DurableTreeOptions {
         let core = core::Options {
             segment_len: 64 << 10,
             record_len_max: 4 << 10,
             snapshots_retained: 2,
             ..core::Options::default()
         };
-        StorageOptions { core, snapshot_every: 20, ..StorageOptions::new(7) }
+        DurableTreeOptions { core, snapshot_every: 20, ..DurableTreeOptions::new(7) }
     }
 
-    fn open(disk: &SimDisk) -> Storage {
+    fn open(disk: &SimDisk) -> DurableTree {
         let mut time = 0;
         let clock = move || {
             time += 1;
             WallTime(time)
         };
-        Storage::over(Box::new(disk.clone()), options(), Box::new(clock)).expect("a sound folder")
+        DurableTree::over(Box::new(disk.clone()), options(), Box::new(clock)).expect("a sound folder")
     }
 
     #[test]
