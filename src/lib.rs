@@ -1,28 +1,87 @@
 //! A coordination server for Linux that every Apache ZooKeeper client can use unchanged.
 //!
-//! The library has three entry points:
-//!
-//! - [`ZookeeperServer`] runs a server or an ensemble inside your process.
-//! - [`Storage`] is a durable tree of znodes without a network.
-//! - [`Client`] is a blocking client for any ZooKeeper server.
-//!
 //! ```
 //! use zoo_server::ZookeeperServer;
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let directory = tempfile::tempdir()?;
-//! let mut server = ZookeeperServer::new(directory.path());
-//! server.start()?;
-//! server.create("/config", b"one")?;
+//! let server = ZookeeperServer::builder().temporary().start()?;
+//! server.create("/config", b"one", 1)?;
+//! server.set("/config", b"two", 2)?;
 //!
 //! // Acknowledged writes survive a crash.
 //! server.crash();
 //! server.start()?;
-//! assert_eq!(server.get("/config")?.0, b"one");
-//! server.stop();
-//! # Ok(())
-//! # }
+//! assert_eq!(server.get("/config")?.0, b"two");
+//!
+//! // Any ZooKeeper client can connect.
+//! let client = zoo_server::Client::connect(&server.connect_string())?;
+//! assert_eq!(client.get("/config")?.1.version, 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! The crate is not published yet, so depend on a checkout:
+//!
+//! ```toml
+//! [dependencies]
+//! zoo_server = { path = "../zoo_server" }
+//! ```
+//!
+//! | To | Use |
+//! |---|---|
+//! | run a server inside your program or test | [`ZookeeperServer`], configured with a [`Builder`] |
+//! | run several servers, and test crashes and elections | [`Ensemble`] |
+//! | keep a durable tree of znodes without a network | [`Storage`] |
+//! | talk to any ZooKeeper server, with watches, ephemeral znodes and transactions | [`Client`] and the [`client`] module |
+//!
+//! # Versions
+//!
+//! [`Storage`] and [`ZookeeperServer`] take a `new_version`: the version that the znode has *after* the write. Every
+//! reader then sees that number in [`Stat::version`], also over the network. `set` accepts only the current version
+//! plus one, so a writer that has missed a change fails with [`ErrorKind::BadVersion`].
+//!
+//! The ZooKeeper protocol makes the same check with the version *before* the write. [`Client`] calls that the
+//! `expected_version`, and takes it as an `Option`.
+//!
+//! | [`Storage`] or [`ZookeeperServer`] | [`Client`] | `Stat::version` afterwards |
+//! |---|---|---|
+//! | `create(path, data, 0)` | `create(path, data)` | 0 |
+//! | `create(path, data, 1)` | `create` and `set` in one `multi` | 1 |
+//! | `set(path, data, 2)` | `set(path, data, Some(1))` | 2 |
+//!
+//! # Calls from async code
+//!
+//! Every call blocks its thread: a write until it is on disk, and a call to an ensemble until there is a leader. So does
+//! dropping the last handle of a server. The servers run on their own threads, and work beside any async runtime or none.
+//!
+//! In async code, run the calls on the runtime's pool for blocking work. [`ZookeeperServer`] and [`Ensemble`] are handles
+//! that you can clone into the closure. Share a [`Storage`] as `Arc<Mutex<Storage>>`. With tokio:
+//!
+//! ```
+//! # use zoo_server::ZookeeperServer;
+//! # mod tokio { pub mod task {
+//! #     pub async fn spawn_blocking<T: Send>(work: impl FnOnce() -> T + Send + 'static) -> std::thread::Result<T> {
+//! #         std::thread::scope(|scope| scope.spawn(work).join())
+//! #     }
+//! # } }
+//! async fn read_config(server: &ZookeeperServer) -> Result<Vec<u8>, zoo_server::Error> {
+//!     let server = server.clone();
+//!     let (data, _stat) = tokio::task::spawn_blocking(move || server.get("/config")).await.expect("no panic")?;
+//!     Ok(data)
+//! }
+//! # let server = ZookeeperServer::builder().start()?;
+//! # server.create("/config", b"one", 1)?;
+//! # assert_eq!(futures_lite::future::block_on(read_config(&server))?, b"one");
+//! # Ok::<(), zoo_server::Error>(())
+//! ```
+//!
+//! # Resources
+//!
+//! - **io_uring:** Linux 5.10 or newer. In a container, the seccomp profile must allow it.
+//! - **Locked memory:** about 300 KiB per server. The usual `ulimit -l` of 8 MiB is enough for 20 servers. All processes
+//!   of a user share that limit.
+//! - **Disk:** about 16 MiB for an empty server. See [`Builder::log_segment_size`].
+//! - **Threads and descriptors:** a stopped server leaves its executor idle for the next server to reuse, with two
+//!   threads and four descriptors. Their number does not grow with restarts.
+//! - **Open files:** starting a server raises the process's soft limit to the hard limit.
 //!
 //! # Guides
 //!
@@ -31,43 +90,64 @@
 //! - To change the code: [`guide::architecture`] and [`guide::contributing`].
 //! - To upgrade: [`guide::changelog`].
 //!
-//! # Modules and layers
-//!
-//! A module may use only modules of lower layers. `tests/layers.rs` enforces this rule.
-//!
-//! | Layer | Modules | Responsibility |
-//! |---|---|---|
-//! | 8 | [`cli`] | Command line, shell, load generator and inspection tools |
-//! | 7 | [`config`] | Turns `zoo.cfg` and flags into the options of the other modules |
-//! | 6 | [`server`] | Shards, connections, log thread and embedding API |
-//! | 5 | [`client`] | Blocking ZooKeeper client |
-//! | 4 | [`replica`], [`admin`], [`rt`], [`tls`] | The server's state machine; four-letter commands; runtime; TLS |
-//! | 3 | [`storage`], [`pipeline`], [`election`], [`zab`] | Log and snapshots; requests; leader election; replication |
-//! | 2 | [`tree`], [`session`], [`watch`], [`quorum`], [`latency`] | Znodes; sessions; watches; members; histograms |
-//! | 1 | [`wire`] | Encoding of messages and transactions |
-//! | 0 | [`ids`], [`time`], [`guide`] | Zxids, session and server ids; instants; documentation |
+//! The other modules are public only for this project's binary, tests and benchmarks, and may change at any time. To
+//! read their documentation, run `cargo doc --no-deps --document-private-items --features internal-docs --open`.
 
-pub mod admin;
-pub mod cli;
 pub mod client;
-pub mod config;
-pub mod election;
 pub mod guide;
+
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod admin;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod cli;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod config;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod election;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod ids;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod latency;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod pipeline;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod quorum;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod replica;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod rt;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod server;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod session;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod storage;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod time;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod tls;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod tree;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod watch;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod wire;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod zab;
 
+#[doc(inline)]
 pub use client::Client;
-pub use server::ZookeeperServer;
+#[doc(inline)]
+pub use config::{ClientSource, client_tls};
+#[doc(inline)]
+pub use ids::{SessionId, Zxid};
+#[doc(inline)]
+pub use server::embedded::{Builder, Ensemble, Error, ErrorKind, Storage, ZookeeperServer};
+#[doc(inline)]
+pub use server::node::{ServerFailed, StartError};
+#[doc(inline)]
+pub use storage::StorageError;
+#[doc(inline)]
+pub use time::WallTime;
+#[doc(inline)]
+pub use wire::{error_code::ErrorCode, stat::Stat};

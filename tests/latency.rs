@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use zoo_server::latency::NAMESPACES_MAX;
-use zoo_server::server::ZookeeperServer;
+use zoo_server::{Ensemble, ZookeeperServer};
 
 /// How long what comes a moment later may take.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -29,10 +29,10 @@ fn assert_has_apaches_names(told: &Told) {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-fn set_quota(server: &mut ZookeeperServer, path: &str, limits: &str) {
-    server.create(&format!("/zookeeper/quota{path}"), b"").expect("made");
-    server.create(&format!("/zookeeper/quota{path}/zookeeper_limits"), limits.as_bytes()).expect("made");
-    server.create(&format!("/zookeeper/quota{path}/zookeeper_stats"), b"").expect("made");
+fn set_quota(server: &ZookeeperServer, path: &str, limits: &str) {
+    server.create(&format!("/zookeeper/quota{path}"), b"", 0).expect("made");
+    server.create(&format!("/zookeeper/quota{path}/zookeeper_limits"), limits.as_bytes(), 0).expect("made");
+    server.create(&format!("/zookeeper/quota{path}/zookeeper_stats"), b"", 0).expect("made");
 }
 
 /// What a server tells once `is_there`.
@@ -51,15 +51,13 @@ fn once(server: &ZookeeperServer, what: &str, is_there: impl Fn(&Told) -> bool) 
 #[test]
 fn one_server_syncs_once_for_each_write_of_a_client_that_waits() {
     const SETS: u64 = 7;
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut server = ZookeeperServer::new(folder.path());
-    server.start().expect("starts");
-    server.create("/a", b"").expect("made");
-    for version in 0..SETS {
+    let server = ZookeeperServer::builder().temporary().start().expect("starts");
+    server.create("/a", b"", 0).expect("made");
+    for version in 1..=SETS {
         server.set("/a", b"x", version as i32).expect("set");
         server.get("/a").expect("read");
     }
-    assert!(server.set("/a", b"x", 0).is_err(), "a stale writer");
+    assert!(server.set("/a", b"x", 1).is_err(), "a stale writer");
     // The session, the znode, the data, and the refusal, which is a transaction, too.
     let writes = 1 + 1 + SETS + 1;
     let told = server.monitor().expect("it runs");
@@ -99,14 +97,12 @@ fn one_server_syncs_once_for_each_write_of_a_client_that_waits() {
 
 #[test]
 fn quotas_are_summed_by_namespace() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut server = ZookeeperServer::new(folder.path());
-    server.start().expect("starts");
+    let server = ZookeeperServer::builder().temporary().start().expect("starts");
     for path in ["/a", "/a/x", "/a/y", "/zookeeper/quota/a"] {
-        server.create(path, b"123").expect("made");
+        server.create(path, b"123", 0).expect("made");
     }
-    set_quota(&mut server, "/a/x", "count=5,bytes=100");
-    set_quota(&mut server, "/a/y", "count=5,bytes=200=;countHardLimit=7");
+    set_quota(&server, "/a/x", "count=5,bytes=100");
+    set_quota(&server, "/a/y", "count=5,bytes=200=;countHardLimit=7");
     let told = server.monitor().expect("it runs");
     for (name, value) in [("count_limit", 12), ("bytes_limit", 300), ("count_usage", 2), ("bytes_usage", 6)] {
         assert_eq!(number(&told, &format!("zk_a_quota_{name}_per_namespace")), value, "{name}");
@@ -116,14 +112,12 @@ fn quotas_are_summed_by_namespace() {
 
 #[test]
 fn namespace_keys_are_bounded_and_parseable() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut server = ZookeeperServer::new(folder.path());
-    server.start().expect("starts");
+    let server = ZookeeperServer::builder().temporary().start().expect("starts");
     let odd = ["/a b".to_owned(), "/{\"é".to_owned(), "/_other".to_owned(), format!("/{}", "x".repeat(5000))];
     for path in odd.into_iter().chain((0..NAMESPACES_MAX + 3).map(|index| format!("/n{index}"))) {
-        server.create(&path, b"").expect("made");
+        server.create(&path, b"", 0).expect("made");
         server.get(&path).expect("read");
-        set_quota(&mut server, &path, "count=1");
+        set_quota(&server, &path, "count=1");
     }
     server.get("/n1").expect("read");
     server.get("/n10").expect("read");
@@ -143,10 +137,8 @@ fn namespace_keys_are_bounded_and_parseable() {
 #[test]
 fn three_servers_count_what_each_did_for_the_others() {
     const SETS: u64 = 5;
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut ensemble = ZookeeperServer::ensemble(folder.path(), 3).expect("free ports");
-    ensemble.start().expect("starts");
-    let leader = ensemble.leader().expect("one leads");
+    let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
+    let leader = ensemble.leader(PATIENCE).expect("one leads");
     let follower = (leader + 1) % 3;
     // Who follows later gets what was done before as history, which is counted nowhere.
     once(ensemble.member(leader), "both follow", |told| number(told, "zk_synced_followers") == 2);
@@ -156,18 +148,18 @@ fn three_servers_count_what_each_did_for_the_others() {
             ["zk_commit_count", "zk_cnt_proposal_ack_creation_latency"].iter().all(|name| number(told, name) == count)
         }
     };
-    ensemble.member(leader).create("/of-leader", b"").expect("made");
+    ensemble.member(leader).create("/of-leader", b"", 0).expect("made");
     once(ensemble.member(leader), "the key, a session and a znode", has_committed(3));
-    ensemble.member(follower).create("/of-follower", b"").expect("made");
+    ensemble.member(follower).create("/of-follower", b"", 0).expect("made");
     let leader_before = once(ensemble.member(leader), "a session and a znode more", has_committed(5));
     // What its client was answered for is applied there.
     let follower_before = once(ensemble.member(follower), "it serves", |_| true);
-    ensemble.member(leader).create("/a", b"").expect("made");
-    for version in 0..SETS as i32 {
+    ensemble.member(leader).create("/a", b"", 0).expect("made");
+    for version in 1..=SETS as i32 {
         ensemble.member(leader).set("/a", b"x", version).expect("set");
     }
-    ensemble.member(follower).create("/b", b"").expect("made");
-    for version in 0..SETS as i32 {
+    ensemble.member(follower).create("/b", b"", 0).expect("made");
+    for version in 1..=SETS as i32 {
         ensemble.member(follower).set("/b", b"x", version).expect("set");
     }
     // On each of the two a znode, and the data.

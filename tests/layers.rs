@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each top-level module and its layer. Keep `src/lib.rs` and `src/guide/architecture.md` in sync with this list.
+/// Each top-level module and its layer. Keep `src/guide/architecture.md` in sync with this list.
 const LAYERS: &[(&str, u8)] = &[
     ("guide", 0),
     ("ids", 0),

@@ -10,12 +10,10 @@
 //! use zoo_server::{Client, ZookeeperServer};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let directory = tempfile::tempdir()?;
-//! let mut server = ZookeeperServer::new(directory.path());
-//! server.start()?;
+//! let server = ZookeeperServer::builder().temporary().start()?;
 //!
 //! // For an ensemble: "zk1:2181,zk2:2181,zk3:2181".
-//! let client = Client::connect(&server.address()?.to_string())?;
+//! let client = Client::connect(&server.connect_string())?;
 //! client.create("/config", b"one")?;
 //!
 //! // Read the znode, and watch for its next change.

@@ -1,5 +1,5 @@
 //! Request latencies. Each thread keeps its own histograms, which are merged on demand (`mntr`,
-//! [`ZookeeperServer::monitor`](crate::server::ZookeeperServer::monitor)). All times are whole microseconds.
+//! [`ZookeeperServer::monitor`](crate::ZookeeperServer::monitor)). All times are whole microseconds.
 //!
 //! **Operations** ([`Operations`]): from reading a request's last bytes to writing its response to the socket. Reported
 //! as `zk_op_<name>_latency_{avg,p50,p99,p999,max,cnt}` for each operation that occurred.

@@ -5,7 +5,7 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{Shutdown, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::pin::Pin;
 
@@ -171,6 +171,33 @@ impl Drop for Listener {
         // Pending connections are reset, as with a normal close.
         let _ = self.socket.shutdown(Shutdown::Both);
         open_sockets::unregister(self.socket.as_raw_fd());
+    }
+}
+
+/// Keeps a port for a server that stops and starts again.
+///
+/// The socket is bound but does not listen. The kernel therefore refuses connections to the port, and never chooses the
+/// port for another socket. A [`Listener`] can still bind it, because both sockets have SO_REUSEADDR.
+#[derive(Debug)]
+pub struct PortReservation {
+    _socket: Socket,
+    addr: SocketAddr,
+}
+
+impl PortReservation {
+    /// Reserves a free port of `ip` until the value is dropped.
+    pub fn new(ip: IpAddr) -> io::Result<Self> {
+        let any_port = SocketAddr::new(ip, 0);
+        let socket = Socket::new(Domain::for_address(any_port), Type::STREAM.cloexec(), Some(Protocol::TCP))?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&any_port.into())?;
+        let addr = socket.local_addr()?.as_socket().ok_or_else(|| io::Error::other("a socket without an address"))?;
+        Ok(Self { _socket: socket, addr })
+    }
+
+    /// The reserved address.
+    pub fn address(&self) -> SocketAddr {
+        self.addr
     }
 }
 

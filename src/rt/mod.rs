@@ -14,7 +14,7 @@
 //! | [`resolver`] | host name resolution on helper threads |
 //! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
 //! | [`read_only`] | the same folder for other threads and processes, which only read |
-//! | [`scratch`] | an anonymous temporary file |
+//! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`faulty`] | disk fault injection |
 //! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
@@ -43,3 +43,4 @@ pub mod scratch;
 pub mod selftest;
 pub mod signal;
 pub mod socket;
+pub mod temp_dir;

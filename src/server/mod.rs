@@ -13,7 +13,7 @@
 //! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | `disk_watch` | warnings about a slow or hanging disk |
-//! | [`embedded`] | [`ZookeeperServer`], a server inside a program |
+//! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
 mod backlog;
@@ -31,5 +31,3 @@ mod storage_folder;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
-
-pub use embedded::ZookeeperServer;

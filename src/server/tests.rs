@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use super::embedded::{ZookeeperServer, free_ports};
+use super::embedded::Ensemble;
 use super::node::{Server, ServerFailed};
 use super::options::{EnsembleOptions, Options};
 use crate::admin::word::Whitelist;
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::quorum::{HostPort, Member, Membership, PeerAddress, PeerType, Quorums};
 use crate::rt::clock;
+use crate::rt::listener::PortReservation;
 use crate::wire::acl::AclList;
 use crate::wire::connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN};
 use crate::wire::error_code::ErrorCode;
@@ -142,7 +143,10 @@ fn everybody_gets_the_answer_to_a_word() {
 /// The members of an ensemble of three.
 fn members(folder: &std::path::Path) -> Vec<Options> {
     let host = |port| HostPort { host: "127.0.0.1".to_owned(), port };
-    let ports = free_ports(6).expect("free ports");
+    // The ports stay reserved until the test process exits.
+    let reserve =
+        |_| Box::leak(Box::new(PortReservation::new([127, 0, 0, 1].into()).expect("a free port"))).address().port();
+    let ports: Vec<_> = (0..6).map(reserve).collect();
     let members = ports.chunks_exact(2).zip(1..).map(|(ports, id)| {
         let addresses = vec![PeerAddress { quorum: host(ports[0]), election: host(ports[1]) }];
         let peer_type = PeerType::Participant;
@@ -739,11 +743,9 @@ fn a_connection_whose_client_has_moved_is_closed() {
 /// What an operator sees of a leader before its first transaction, as Apache's tells it.
 #[test]
 fn a_new_leader_stands_at_the_start_of_its_epoch() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut ensemble = ZookeeperServer::ensemble(folder.path(), 3).expect("free ports");
-    ensemble.start().expect("starts");
-    let leader = ensemble.leader().expect("one is elected");
-    let mut stream = TcpStream::connect(ensemble.member(leader).address().expect("runs")).expect("connects");
+    let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
+    let leader = ensemble.leader(PATIENCE).expect("one is elected");
+    let mut stream = TcpStream::connect(ensemble.member(leader).address()).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
     stream.write_all(b"srvr").expect("sent");
     let mut told = String::new();

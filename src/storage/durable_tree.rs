@@ -17,6 +17,7 @@ use super::recovery::{self, Recovered};
 use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 use crate::tree::{self, Tree};
+use crate::wire;
 use crate::wire::acl::AclList;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
@@ -388,12 +389,7 @@ impl DurableTree {
 /// Checks that `path` is valid (`PathUtils.validatePath`) and not reserved. Returns its parent.
 fn check_path(path: &str) -> Result<&str, OperationError> {
     let bad = || OperationError::BadPath(path.to_owned());
-    let names = path.strip_prefix('/').ok_or_else(bad)?;
-    let forbidden = |c: char| matches!(c, '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{f000}'..='\u{f8ff}' | '\u{fff0}'..='\u{ffff}');
-    if names.split('/').any(|name| matches!(name, "" | "." | "..") || name.contains(forbidden)) {
-        return Err(bad());
-    }
-    if path == "/zookeeper" || path.starts_with("/zookeeper/") {
+    if !wire::path::is_valid(path) || path == "/" || path == "/zookeeper" || path.starts_with("/zookeeper/") {
         return Err(bad());
     }
     let slash = path.rfind('/').ok_or_else(bad)?;

@@ -114,7 +114,7 @@ pub(super) struct LockedFolder {
     /// Directory entries have changed since the last sync.
     pub(super) is_changed: bool,
     /// Held for as long as the ring lives.
-    _lock: File,
+    lock: File,
 }
 
 impl LockedFolder {
@@ -142,7 +142,7 @@ impl LockedFolder {
             direct: options.direct,
             durability: options.durability.unwrap_or_else(|| Durability::of_device(device)),
             is_changed: true,
-            _lock: lock,
+            lock,
         })
     }
 
@@ -168,6 +168,14 @@ impl LockedFolder {
             options.custom_flags(libc::O_DIRECT);
         }
         options
+    }
+}
+
+/// Closing the file is not enough. If another thread is starting a child process, the child shares the lock until it
+/// calls exec, and an immediate restart would find the folder in use.
+impl Drop for LockedFolder {
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
     }
 }
 

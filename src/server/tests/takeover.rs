@@ -78,10 +78,8 @@ fn a_standalone_server_gives_no_session_to_a_stranger() {
 
 #[test]
 fn no_member_of_an_ensemble_gives_a_session_to_a_stranger() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut ensemble = ZookeeperServer::ensemble(folder.path(), 3).expect("ports");
-    ensemble.start().expect("starts");
-    let members = [0, 1, 2].map(|index| ensemble.member(index).address().expect("it runs"));
+    let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
+    let members = [0, 1, 2].map(|index| ensemble.member(index).address());
     for home in members {
         let (owner, ConnectResponse { session, password, .. }) = protected(home);
         assert!(members.iter().all(|member| come(*member, session, apaches(session)).is_none()));

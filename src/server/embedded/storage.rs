@@ -1,0 +1,131 @@
+//! A durable tree in a real directory: [`DurableTree`] on the runtime's disk and clock.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use super::RECORD_LEN_MAX;
+use super::error::{Error, ErrorKind};
+use crate::rt::ring::{self, Ring};
+use crate::rt::{clock, process};
+use crate::server::node::StartError;
+use crate::storage::{DurableTree, DurableTreeOptions, OperationError};
+use crate::wire::stat::Stat;
+
+/// A durable tree of znodes without a server or a network. Every change is durable when its call returns.
+///
+/// ```
+/// use zoo_server::Storage;
+///
+/// # let directory = tempfile::tempdir()?;
+/// # let path = directory.path();
+/// let mut storage = Storage::open(path)?;
+/// storage.create("/test", b"one", 1)?;
+/// assert_eq!(storage.get("/test")?.0, b"one");
+/// storage.set("/test", b"two", 2)?;
+/// assert!(storage.set("/test", b"stale", 2).is_err(), "version 2 is taken");
+///
+/// drop(storage);
+/// let mut storage = Storage::open(path)?;
+/// let (data, stat) = storage.get("/test")?;
+/// assert_eq!((data, stat.version), (b"two".to_vec(), 2));
+///
+/// storage.delete("/test")?;
+/// assert!(storage.get("/test").is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// The crate page explains [versions](crate#versions) and [calls from async code](crate#calls-from-async-code). The
+/// directory has the server's format, so a standalone server can serve it after the storage is closed.
+pub struct Storage {
+    tree: DurableTree,
+    directory: PathBuf,
+}
+
+impl Storage {
+    /// Opens and locks `directory`, and recovers its data. Creates the directory if it is missing. An empty storage takes
+    /// about 8 MiB of disk space.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Start`] if the directory is unusable or in use, or if io_uring is unavailable.
+    /// [`ErrorKind::Storage`] if acknowledged data is missing or corrupted.
+    pub fn open(directory: impl AsRef<Path>) -> Result<Self, Error> {
+        let directory = directory.as_ref();
+        let failed = |kind: ErrorKind| Error::new("open the storage in", directory.display(), kind);
+        let ring = Ring::open(directory, &ring::Options::default());
+        let ring = ring.map_err(|error| failed(StartError::from(error).into()))?;
+        let mut options = DurableTreeOptions::new(process::random());
+        options.tree.hash_seed = process::random();
+        options.core.record_len_max = RECORD_LEN_MAX;
+        // The log core raises this to the shortest length that fits its records.
+        options.core.segment_len = 0;
+        let tree = DurableTree::over(Box::new(ring), options, Box::new(clock::wall));
+        Ok(Self { tree: tree.map_err(|error| failed(error.into()))?, directory: directory.to_owned() })
+    }
+
+    /// Creates a znode whose version is `new_version`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NodeExists`], [`ErrorKind::NoParent`], or an error of any write (see [`Storage::set`]).
+    pub fn create(&mut self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
+        let created = self.write(|tree| tree.create(path, data.as_ref(), new_version));
+        created.map_err(|kind| Error::new("create", path, kind.of_create()))
+    }
+
+    /// Returns a znode's data and stat.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NoNode`], or [`ErrorKind::Storage`] if an earlier write failed on the disk.
+    pub fn get(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
+        let (data, stat) = self.tree.get(path).map_err(|error| Error::new("get", path, error))?;
+        Ok((data.to_vec(), stat))
+    }
+
+    /// Returns the names of a znode's children, sorted.
+    ///
+    /// # Errors
+    /// As [`Storage::get`].
+    pub fn children(&self, path: &str) -> Result<Vec<String>, Error> {
+        let names = self.tree.children(path).map_err(|error| Error::new("list", path, error))?;
+        Ok(names.into_iter().map(str::to_owned).collect())
+    }
+
+    /// Replaces a znode's data. `new_version` must be its current version plus one.
+    ///
+    /// # Errors
+    /// [`ErrorKind::BadVersion`] or [`ErrorKind::NoNode`]. Any write can also fail with [`ErrorKind::InvalidArgument`],
+    /// [`ErrorKind::DiskFull`] or [`ErrorKind::Storage`]. After the last of these, open the storage again.
+    pub fn set(&mut self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
+        self.write(|tree| tree.set(path, data.as_ref(), new_version)).map_err(|kind| Error::new("set", path, kind))
+    }
+
+    /// Deletes a znode, whatever its version.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NoNode`], [`ErrorKind::NotEmpty`], or an error of any write (see [`Storage::set`]).
+    pub fn delete(&mut self, path: &str) -> Result<(), Error> {
+        self.write(|tree| tree.delete(path)).map_err(|kind| Error::new("delete", path, kind))
+    }
+
+    /// Closes the storage cleanly. Dropping it loses no data either. But after a clean close, recovery can also tell
+    /// corruption of the last write from a torn write.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Storage`].
+    pub fn close(self) -> Result<(), Error> {
+        self.tree.close().map_err(|error| Error::new("close the storage in", self.directory.display(), error))
+    }
+
+    /// Leaves no disk operation in flight after `change`. The kernel cancels a thread's operations when that thread
+    /// exits, and the next call may come from another thread.
+    fn write<T>(&mut self, change: impl FnOnce(&mut DurableTree) -> Result<T, OperationError>) -> Result<T, ErrorKind> {
+        let changed = change(&mut self.tree);
+        self.tree.finish_io()?;
+        Ok(changed?)
+    }
+}
+
+impl fmt::Debug for Storage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Storage").field("directory", &self.directory).finish_non_exhaustive()
+    }
+}

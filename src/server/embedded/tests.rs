@@ -1,0 +1,112 @@
+//! Failures that the public API cannot cause. `tests/embedding.rs` tests the API itself.
+
+use std::time::Duration;
+
+use super::group::Running;
+use super::{ErrorKind, ZookeeperServer};
+use crate::client::Client;
+use crate::ids::SessionId;
+use crate::replica::message::{Ask, ConnectionId, Question, ShardBatch, ShardItem, Write};
+use crate::rt::clock;
+use crate::server::node::{Hosting, Server, ServerFailed};
+use crate::server::options::Options;
+use crate::server::shard::ToReplicaInbox;
+use crate::wire::header::Xid;
+use crate::wire::jute::Put;
+use crate::wire::op::OpCode;
+
+/// How long anything may take before the test fails.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+fn start_with(server: &ZookeeperServer, hosting: Hosting, change: impl FnOnce(&mut Options)) {
+    let mut options = server.node().options(server.group.settings);
+    change(&mut options);
+    let started = Server::start_hosted(options, hosting).expect("starts");
+    *server.node().running() = Some(Running { server: started, session: None });
+}
+
+/// After a server thread panics, the next call reports it at once, and a restart recovers all acknowledged writes.
+fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -> T) {
+    // An embedded replica runs on the shard's thread.
+    for (hosting, part) in [(Hosting::Dedicated, part), (Hosting::Embedded, &part.replace("replica", "shard-0"))] {
+        let server = ZookeeperServer::builder().temporary().start().expect("starts");
+        server.create("/before", b"kept", 0).expect("made");
+        server.stop();
+        start_with(&server, hosting, &options);
+        // The one connection: slot 0, first use.
+        server.get("/before").expect("there");
+        let _cause = panic(&server.node().running().as_ref().expect("runs").server);
+        let begin = clock::now();
+        let failure = (1..).find_map(|version| {
+            assert!(clock::now().since(begin) < PATIENCE, "the server never noticed");
+            server.set("/before", b"kept", version).err()
+        });
+        let error = failure.expect("fails");
+        assert!(clock::now().since(begin) < PATIENCE, "not by waiting in vain");
+        assert!(
+            matches!(error.kind(), ErrorKind::ServerFailed(ServerFailed::Panicked(name)) if name == part),
+            "{error}"
+        );
+        assert!(matches!(server.get("/before").expect_err("it has ended").kind(), ErrorKind::NotRunning));
+        server.start().expect("starts again");
+        assert_eq!(server.get("/before").expect("there").0, b"kept");
+    }
+}
+
+fn tell_replica(server: &Server, item: ShardItem, bodies: Vec<u8>) {
+    let batch = ShardBatch { bodies, items: vec![item] };
+    assert!(server.replica_inbox().send_blocking(ToReplicaInbox::Shard(batch)).is_ok(), "the replica lives");
+}
+
+#[test]
+fn a_shard_that_panics_ends_the_server() {
+    lose(
+        "zoo-shard-0",
+        |_| (),
+        |server| {
+            // The response goes to the second connection, which sent no request.
+            let idle = Client::connect(&server.address().to_string()).expect("connects");
+            let mut path = Vec::new();
+            path.put_ustring("/");
+            let write = Write {
+                connection: ConnectionId { shard: 0, slot: 1, generation: 1 },
+                session: SessionId::NONE,
+                xid: Xid(1),
+                op: OpCode::SYNC,
+                identities: Vec::new().into(),
+                body: 0..path.len(),
+                after_read: false,
+                handed: clock::now(),
+            };
+            tell_replica(server, ShardItem::Write(write), path);
+            idle
+        },
+    );
+}
+
+#[test]
+fn a_replica_that_panics_ends_the_server() {
+    lose(
+        "zoo-replica",
+        |_| (),
+        |server| {
+            // The request comes from a shard that does not exist.
+            let ask = Ask { shard: 200, ticket: 1, question: Question::Stats };
+            tell_replica(server, ShardItem::Ask(ask), Vec::new());
+        },
+    );
+}
+
+#[test]
+fn a_log_that_panics_ends_the_server() {
+    lose("zoo-log", |options| options.fault = Some("panic:40".parse().expect("a fault")), |_| ());
+}
+
+#[test]
+fn a_disk_that_fails_is_named() {
+    let server = ZookeeperServer::builder().temporary().build().expect("built");
+    start_with(&server, Hosting::Embedded, |options| options.fault = Some("write:40".parse().expect("a fault")));
+    let error = (0..1000).find_map(|number| server.create(&format!("/{number}"), b"", 0).err()).expect("fails");
+    assert!(matches!(error.kind(), ErrorKind::ServerFailed(ServerFailed::Disk(_))), "{error}");
+    server.start().expect("starts again");
+}
