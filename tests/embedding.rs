@@ -318,3 +318,23 @@ fn an_ensemble_of_five_fits_the_usual_limit_of_locked_memory() -> TestResult {
         Ok(())
     })
 }
+
+#[test]
+fn a_server_beyond_the_limit_of_locked_memory_names_the_remedy() -> TestResult {
+    in_child_process(|| {
+        limit_locked_memory(512 << 10);
+        let mut servers = Vec::new();
+        for _ in 0..20 {
+            match ZookeeperServer::builder().start() {
+                Ok(server) => servers.push(server),
+                Err(error) => {
+                    assert!(error.to_string().contains("ulimit -l"), "{error}");
+                    break;
+                }
+            }
+        }
+        // Not every kernel counts rings as locked memory, so all starts may succeed.
+        servers.iter().try_for_each(|server| server.create("/test", b"", 1).map(drop))?;
+        Ok(())
+    })
+}
