@@ -76,9 +76,9 @@
 //! # Resources
 //!
 //! - **io_uring:** Linux 5.10 or newer. In a container, the seccomp profile must allow it.
-//! - **Locked memory:** about 300 KiB per server. The usual `ulimit -l` of 8 MiB is enough for 20 servers. All processes
+//! - **Locked memory:** at most 300 KiB per server. The usual `ulimit -l` of 8 MiB is enough for 20 servers. All processes
 //!   of a user share that limit.
-//! - **Disk:** about 16 MiB for an empty server. See [`Builder::log_segment_size`].
+//! - **Disk:** at most 17 MiB for an empty server. See [`Builder::log_segment_size`].
 //! - **Threads and descriptors:** a stopped server leaves its executor idle for the next server to reuse, with two
 //!   threads and four descriptors. Their number does not grow with restarts.
 //! - **Open files:** starting a server raises the process's soft limit to the hard limit.

@@ -105,7 +105,7 @@ impl<T> Builder<T> {
         self
     }
 
-    /// Sets the size of each log file in bytes (`preAllocSize`). An empty server preallocates two of them. The default
+    /// Sets the size of each log file in bytes (`preAllocSize`). An empty server preallocates up to two. The default
     /// and minimum is about 8 MiB, and the maximum is 1 GiB. Sizes outside this range are clamped.
     pub fn log_segment_size(mut self, bytes: u64) -> Self {
         self.segment_len = bytes;

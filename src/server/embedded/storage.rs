@@ -43,7 +43,7 @@ pub struct Storage {
 
 impl Storage {
     /// Opens and locks `directory`, and recovers its data. Creates the directory if it is missing. An empty storage takes
-    /// about 8 MiB of disk space.
+    /// at most 9 MiB of disk space.
     ///
     /// # Errors
     /// [`ErrorKind::Start`] if the directory is unusable or in use, or if io_uring is unavailable.
