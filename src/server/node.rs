@@ -33,11 +33,12 @@ use crate::zab::{History, HistoryOptions};
 
 use super::acceptor::{ClientPlaces, Doorman, Limits};
 use super::disk_watch::DiskWatch;
-use super::log_thread::{self, Ended, LogCommand, LogMessage};
+use super::log_thread::{self, Ended};
+use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::{ConfigStore, EnsembleOptions, Options};
 use super::peers;
 use super::replica_shell::{self, EnsembleWiring, Recovery, Wiring};
-use super::shard::{self, Door, SharedCounts, ToReplicaInbox, ToShardInbox};
+use super::shard::{self, Door, SharedCounts, ToShardInbox};
 use super::storage_folder::{self, Folder, Recovered};
 
 /// Capacity of a shard's inbox. Messages are batches, so a small number is enough.

@@ -1,0 +1,262 @@
+"""Log efficiency: our log's appends beside fio's writes of the same length, in turn, on one file system.
+
+    fio-profiles/run                              all profiles, about 8 minutes
+    fio-profiles/run --only efficiency --rounds 5 --seconds 2
+    fio-profiles/run --folder /mnt/nvme/bench     on that device (default: target/ of this clone)
+
+Installs fio if it is missing (tests/lib/setup --bench) and builds the bench `log`, unless ZOO_LOG_BENCH names its binary.
+
+*Log efficiency* is our durable frames a second divided by fio's durable writes a second of the same length, both one at a time
+and into blocks that were written before. fio's figure is that of its faster form (write and fdatasync, or DSYNC). Ours is the
+product's log core and ring with everything it does: building the batch, merging, CRCs, O_DIRECT write, sync. It is to be at
+least 0.9. "as it runs" is the same with segments of 64 MiB that are reserved and prepared while the load goes on.
+
+Both run with real-time priority where that is allowed: a machine that is busy with other things gives a thread that waits for the disk
+its core back milliseconds late, ours as well as fio. Each round runs all of it in turn; medians are compared, and the spread
+is that of the rounds' ratios.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import statistics
+import subprocess
+import sys
+
+from tests import ROOT
+from tests.lib.bench_binary import bench_binary
+
+SIZES = [4 << 10, 8 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20]
+TARGET = 0.9
+SNAPSHOT_MIB = 256
+SECTIONS = ("efficiency", "forms", "snapshot", "read")
+
+
+def name_of(size):
+    return f"{size >> 20} MiB" if size >= 1 << 20 else f"{size >> 10} KiB"
+
+
+def file_size(size):
+    """Bytes of a prepared file or segment: what is written in a few seconds."""
+    return 1 << 30 if size >= 256 << 10 else 256 << 20
+
+
+class Bench:
+    def __init__(self, args):
+        self.folder = os.path.abspath(args.folder)
+        self.seconds = args.seconds
+        os.makedirs(self.folder, exist_ok=True)
+        self.chrt = ["chrt", "-f", "50"]
+        if subprocess.run(self.chrt + ["true"], capture_output=True).returncode != 0:
+            self.chrt = []
+        self.binary = bench_binary("log", "ZOO_LOG_BENCH")
+
+    def path(self, name):
+        return os.path.join(self.folder, name)
+
+    def write_file(self):
+        """A file of which every block was written."""
+        subprocess.run(["dd", "if=/dev/zero", f"of={self.path('written')}", "bs=1M", "count=1024", "oflag=direct",
+                        "conv=fsync", "status=none"], check=True)
+
+    def fio(self, profile, section=None, size=4096, whole=None):
+        """The jobs of one run, by name."""
+        environment = dict(os.environ, FOLDER=self.folder, BS=str(size), SIZE=str(whole or file_size(size)),
+                           SECONDS_A_RUN=f"{round(self.seconds * 1000)}ms")
+        command = self.chrt + ["fio", "--output-format=json"]
+        command += [f"--section={section}"] if section else []
+        run = subprocess.run(command + [os.path.join(ROOT, "fio-profiles", profile)], env=environment, capture_output=True, text=True)
+        if run.returncode != 0:
+            sys.exit(f"fio-profiles/run: fio {profile} {section or ''} failed:\n{run.stdout}{run.stderr}")
+        # Notes of fio may stand before the JSON.
+        return {job["jobname"]: job for job in json.loads(run.stdout[run.stdout.index("{"):])["jobs"]}
+
+    def appends(self, profile, section, size):
+        return self.fio(profile, section, size)[section]["write"]["iops"]
+
+    def written(self, section, size):
+        """Rate, and median microseconds of one durable append."""
+        job = self.fio("append-written.fio", section, size)[section]
+        sync = job["sync"]["lat_ns"].get("percentile", {}).get("50.000000", 0)
+        return job["write"]["iops"], (job["write"]["clat_ns"]["percentile"]["50.000000"] + sync) / 1000
+
+    def reserved(self, section, size):
+        if os.path.exists(self.path("reserved")):
+            os.remove(self.path("reserved"))
+        rate = self.fio("append-reserved.fio", section, size, 4 << 30)[section]["write"]["iops"]
+        os.remove(self.path("reserved"))
+        return rate
+
+    def ours(self, *arguments):
+        folder = self.path("ours")
+        shutil.rmtree(folder, ignore_errors=True)
+        command = self.chrt + [self.binary, *map(str, arguments), "--folder", folder, "--seconds", str(self.seconds)]
+        run = subprocess.run(command, capture_output=True, text=True)
+        shutil.rmtree(folder, ignore_errors=True)
+        if run.returncode != 0:
+            sys.exit(f"fio-profiles/run: {' '.join(command)} failed:\n{run.stdout}{run.stderr}")
+        return json.loads(run.stdout)
+
+    def machine(self):
+        with open("/proc/cpuinfo") as file:
+            model = next((line.split(":")[1].strip() for line in file if line.startswith("model name")), "?")
+        device = os.stat(self.folder).st_dev
+        queue = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"
+        queue = next((path for path in (queue + "/queue", os.path.join(os.path.realpath(queue), "..", "queue"))
+                      if os.path.isdir(path)), None)
+
+        def says(name):
+            try:
+                with open(os.path.join(queue or "", name)) as file:
+                    return file.read().strip()
+            except OSError:
+                return "?"
+
+        kind = subprocess.run(["stat", "-f", "-c", "%T", self.folder], capture_output=True, text=True).stdout.strip()
+        fio = subprocess.run(["fio", "--version"], capture_output=True, text=True).stdout.strip()
+        priority = "real-time priority" if self.chrt else "no real-time priority: not allowed here"
+        return (f"{os.cpu_count()} cores ({model}), Linux {os.uname().release}, {kind}, write cache: {says('write_cache')}, "
+                f"FUA: {says('fua')}, {fio}, {priority}, load average {os.getloadavg()[0]:.1f}")
+
+
+def middle(rates):
+    return statistics.median(rates)
+
+
+def efficiency(bench, rounds):
+    names = ("fdatasync", "dsync", "ours", "lone", "as it runs")
+    rates = {size: {name: [] for name in names} for size in SIZES}
+    times = {size: {name: [] for name in names} for size in SIZES}
+    form = None
+    for number in range(rounds):
+        # Every other round from the longest down, so that what drifts harms all sizes alike.
+        for size in SIZES if number % 2 == 0 else reversed(SIZES):
+            def note(name, rate, time):
+                rates[size][name].append(rate)
+                times[size][name].append(time)
+
+            def ours(name, *arguments):
+                measured = bench.ours("append", "--frame", size, *arguments)
+                note(name, measured["frames_per_second"], measured["us_p50"])
+                return measured["durability"]
+
+            prepared = ("--prepared", "--segment", file_size(size))
+            note("fdatasync", *bench.written("fdatasync", size))
+            form = ours("ours", *prepared)
+            note("dsync", *bench.written("dsync", size))
+            ours("lone", *prepared, "--ahead", 0)
+            ours("as it runs")
+    print(f"\nLog efficiency: durable appends a second, one at a time, medians of {rounds} rounds of {bench.seconds} s")
+    print("TABLE | frame | fio: write, fdatasync | fio: DSYNC | ours | log efficiency (spread) | by median times | a lone writer | "
+          "as it runs |")
+    print("TABLE |---|---|---|---|---|---|---|---|")
+    short = []
+    busy = os.getloadavg()[0] > os.cpu_count()
+    for size in SIZES:
+        of = rates[size]
+        best = max(("fdatasync", "dsync"), key=lambda name: middle(of[name]))
+        quickest = min(middle(times[size][name]) for name in ("fdatasync", "dsync"))
+
+        def ratio(name):
+            return middle(of[name]) / middle(of[best])
+
+        each = sorted(ours / fio for ours, fio in zip(of["ours"], of[best]))
+        by_times = quickest / middle(times[size]["ours"])
+        print(f"TABLE | {name_of(size)} | {middle(of['fdatasync']):,.0f} /s | {middle(of['dsync']):,.0f} /s | "
+              f"{middle(of['ours']):,.0f} /s | **{ratio('ours'):.2f}** ({each[0]:.2f} - {each[-1]:.2f}) | {by_times:.2f} | "
+              f"{ratio('lone'):.2f} | {ratio('as it runs'):.2f} |")
+        if (by_times if busy else ratio("ours")) < TARGET:
+            short.append(name_of(size))
+    print(f"The log writes with {form}." + (" The machine is busy: the target is asked of the median times." if busy else ""))
+    return {"rates": rates, "median_us": times}, short
+
+
+def forms(bench, rounds):
+    columns = [("written, fdatasync", lambda size: bench.appends("append-written.fio", "fdatasync", size)),
+               ("written, DSYNC", lambda size: bench.appends("append-written.fio", "dsync", size)),
+               ("ring: fdatasync", lambda size: bench.appends("append-written.fio", "ring-fdatasync", size)),
+               ("ring: DSYNC", lambda size: bench.appends("append-written.fio", "ring-dsync", size)),
+               ("reserved only, fdatasync", lambda size: bench.reserved("fdatasync", size)),
+               ("reserved only, DSYNC", lambda size: bench.reserved("dsync", size))]
+    rates = {size: {name: [] for name, _ in columns} for size in SIZES}
+    for _ in range(rounds):
+        for size in SIZES:
+            for name, run in columns:
+                rates[size][name].append(run(size))
+    print(f"\nWhat the forms cost: microseconds for one durable append by fio, medians of {rounds} rounds")
+    print("TABLE | append | " + " | ".join(name for name, _ in columns) + " |")
+    print("TABLE |---" + "|---" * len(columns) + "|")
+    for size in SIZES:
+        cells = (f"{1e6 / middle(rates[size][name]):,.0f}" for name, _ in columns)
+        print(f"TABLE | {name_of(size)} | " + " | ".join(cells) + " |")
+    return rates
+
+
+def snapshot(bench, rounds):
+    names = ("fio alone", "fio beside", "ours alone", "ours beside")
+    rates = {name: [] for name in names}
+    for _ in range(rounds):
+        rates["fio alone"].append(bench.appends("append-written.fio", "fdatasync", 4096))
+        rates["fio beside"].append(bench.fio("snapshot-beside-log.fio")["log"]["write"]["iops"])
+        rates["ours alone"].append(bench.ours("append", "--frame", 4096)["frames_per_second"])
+        beside = bench.ours("append", "--frame", 4096, "--snapshot-mib", SNAPSHOT_MIB)
+        rates["ours beside"].append(beside["frames_per_second"])
+    print("\nA snapshot beside the log: durable 4 KiB appends a second")
+    print("TABLE | | alone | while a snapshot is written | share kept |")
+    print("TABLE |---|---|---|---|")
+    for who in ("fio", "ours"):
+        alone, beside = middle(rates[f"{who} alone"]), middle(rates[f"{who} beside"])
+        print(f"TABLE | {who} | {alone:,.0f} | {beside:,.0f} | {beside / alone:.2f} |")
+    return rates
+
+
+def read(bench, rounds):
+    rates = {"fio": [], "ours": []}
+    for _ in range(rounds):
+        rates["fio"].append(bench.fio("recovery-read.fio")["read"]["read"]["bw_bytes"])
+        rates["ours"].append(bench.ours("read")["bytes_per_second"])
+    fio, ours = middle(rates["fio"]), middle(rates["ours"])
+    print(f"\nRecovery's reads, 1 MiB at a time with O_DIRECT: fio {fio / 1e6:,.0f} MB/s, ours {ours / 1e6:,.0f} MB/s, "
+          f"ratio {ours / fio:.2f}")
+    return rates
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--folder", default=os.path.join(ROOT, "target", "fio-profiles"))
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=1.0, help="a run")
+    parser.add_argument("--only", choices=SECTIONS, action="append")
+    args = parser.parse_args()
+    if not shutil.which("fio"):
+        subprocess.run([os.path.join(ROOT, "tests/lib/setup"), "--bench"], check=True)
+    bench = Bench(args)
+    free = shutil.disk_usage(bench.folder).free
+    if free < 8 << 30:
+        sys.exit(f"fio-profiles/run: 8 GiB are needed in {bench.folder}, {free >> 30} are free")
+    print(bench.machine(), flush=True)
+    bench.write_file()
+    result, short = {"machine": bench.machine()}, []
+    sections = args.only or SECTIONS
+    try:
+        if "efficiency" in sections:
+            result["efficiency"], short = efficiency(bench, args.rounds)
+            sys.stdout.flush()
+        for name, section in (("forms", forms), ("snapshot", snapshot), ("read", read)):
+            if name in sections:
+                result[name] = section(bench, args.rounds)
+                sys.stdout.flush()
+    finally:
+        for name in ("written", "reserved", "snapshot"):
+            if os.path.exists(bench.path(name)):
+                os.remove(bench.path(name))
+    with open(bench.path("result.json"), "w") as file:
+        json.dump(result, file, indent=1)
+    print(f"\nEvery round's figures: {bench.path('result.json')}")
+    if short:
+        sys.exit(f"log efficiency below {TARGET} at {', '.join(short)}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,643 @@
+"""Kills a server with SIGKILL in the middle of its work, again and again, and checks what it remembers.
+
+    tests/py crash                            40 rounds against ours
+    tests/py crash --rounds 200               as in the acceptance
+    tests/py crash --server apache --rounds 10      against Debian's, to see whether the checker itself is right
+    tests/py crash --seed 7 --keep            the same load again; keep the data folder (its place is printed)
+    tests/py crash --sabotage                 the checker's own test: the data folder is put back to an older state, which must
+                                               be found out
+
+Each round: start (in some rounds killed while it still recovers, and started again); compare all znodes with what was
+promised; go on with the sessions; a load of several writers at once, pipelined, with unique values (creates, sets, deletes,
+sequential and ephemeral znodes, multis that succeed and that fail, lists, closed sessions); kill -9 at a random moment. One data folder
+for all rounds, with a small snapCount, so that snapshots, purges and recoveries pile up.
+
+Every acknowledged write must be there, with its zxid; of the requests on their way when the server died, each writer's must
+have taken effect up to some point and no further (see model.py); a multi wholly or not at all; nothing else may be there.
+Then the digest: the checker computes it from all znodes that it reads, and compares it with the server's own (`hash`).
+At the end ours also has to pass `zoo-server log verify` and `zoo-server snapshot verify`.
+"""
+
+import argparse
+import os
+import random
+import selectors
+import shutil
+import socket
+import struct
+import subprocess
+import sys
+import time
+import zlib
+from collections import Counter, deque
+
+from tests.crash.model import OK, VERSION, Model
+from tests.lib.frames import (
+    OPEN,
+    Op,
+    acl,
+    connect_request,
+    create_body,
+    frame,
+    multi_body,
+    path_version,
+    path_watch,
+    request,
+    set_acl_body,
+    set_data_body,
+    string,
+    vector,
+)
+from tests.lib.servers import Server, four_letters
+
+TOP = "/crash"
+SHARED = "/crash/shared"
+NAMES = 24                   # znodes that a writer works on by name
+WINDOW = 32                  # requests of one writer on their way at one time
+SHARED_MAX = 400             # beyond it the shared folder is emptied at the start of a round
+SESSION_MS = 40_000          # longer than a restart takes, so that no session expires on its own
+HASH_EVERY = 128             # the zxids at which a server keeps its digest
+OTHER_ACL = [(31, "world", "anyone"), (1, "ip", "10.0.0.0/8")]
+ANSWER_SECONDS_MAX = 20.0
+
+STAT = struct.Struct(">qqqqiiiqiiq")
+STAT_NAMES = ("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversion", "ephemeralOwner", "dataLength",
+              "numChildren", "pzxid")
+
+
+class Wrong(Exception):
+    """The server has broken a promise."""
+
+
+class Connection:
+    """A session on a socket: frames pushed, answers taken in their order."""
+
+    def __init__(self, address, session=0, password=bytes(16)):
+        self.sock = socket.create_connection(address, timeout=ANSWER_SECONDS_MAX)
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.received = bytearray()
+        self.sock.sendall(frame(connect_request(timeout=SESSION_MS, session=session, password=password, read_only=False)))
+        answer = self.wait_frame()
+        _, timeout, self.session = struct.unpack_from(">iiq", answer)
+        self.password = answer[20:36]
+        self.refused = timeout <= 0
+        self.next_xid = 1
+
+    def encode(self, op, body):
+        self.next_xid += 1
+        return frame(request(self.next_xid - 1, op, body))
+
+    def frames(self):
+        """The whole frames that have come."""
+        at, data = 0, self.received
+        while len(data) - at >= 4:
+            end = at + 4 + int.from_bytes(data[at:at + 4], "big")
+            if len(data) < end:
+                break
+            yield bytes(data[at + 4:end])
+            at = end
+        del data[:at]
+
+    def wait_frame(self):
+        while True:
+            if len(self.received) >= 4:
+                end = 4 + int.from_bytes(self.received[:4], "big")
+                if len(self.received) >= end:
+                    payload = bytes(self.received[4:end])
+                    del self.received[:end]
+                    return payload
+            chunk = self.sock.recv(1 << 16)
+            if not chunk:
+                raise ConnectionError("the server hung up")
+            self.received += chunk
+
+    def ask(self, op, bodies):
+        """Sends all, then takes all answers: (zxid, err, body)."""
+        answers = []
+        for start in range(0, len(bodies), 500):
+            part = bodies[start:start + 500]
+            self.sock.sendall(b"".join(self.encode(op, body) for body in part))
+            for _ in part:
+                payload = self.wait_frame()
+                _, zxid, err = struct.unpack_from(">iqi", payload)
+                answers.append((zxid, err, payload[16:]))
+        return answers
+
+    def close(self):
+        try:
+            self.ask(Op.CLOSE_SESSION, [b""])
+        except OSError:
+            pass
+        self.sock.close()
+
+
+def read_stat(body, at=0):
+    return dict(zip(STAT_NAMES, STAT.unpack_from(body, at)))
+
+
+def read_strings(body, at=0):
+    count = struct.unpack_from(">i", body, at)[0]
+    at += 4
+    words = []
+    for _ in range(count):
+        length = struct.unpack_from(">i", body, at)[0]
+        words.append(body[at + 4:at + 4 + length].decode())
+        at += 4 + length
+    return words, at
+
+
+# --- one writer ----------------------------------------------------------------------------------------
+
+class Writer:
+    """Makes requests at random in its folder, and knows what each must do."""
+
+    def __init__(self, number, chance):
+        self.number = number
+        self.chance = chance
+        self.folder = f"{TOP}/w{number}"
+        self.acked = Model(self.folder)       # what the server has promised
+        self.planned = None                   # the same with all that is on its way
+        self.on_its_way = deque()             # (request, the error expected, the answer expected)
+        self.connection = None
+        self.session, self.password = 0, bytes(16)
+        self.may_be_closed = False
+        self.values = 0
+        self.zxid_max = 0
+        self.answered = Counter()
+
+    def connect(self, address):
+        """Goes on with the session if it must or may still live, else opens a new one."""
+        self.on_its_way.clear()
+        if self.session:
+            connection = Connection(address, self.session, self.password)
+            if not connection.refused:
+                if self.may_be_closed == "surely":
+                    raise Wrong(f"writer {self.number}: its session 0x{self.session:x} was closed, and lives")
+                self.connection = connection
+                self.may_be_closed = False
+                self.planned = self.acked.copy()
+                return
+            connection.sock.close()
+            if not self.may_be_closed:
+                raise Wrong(f"writer {self.number}: its session 0x{self.session:x} is lost")
+        self.connection = Connection(address)
+        assert not self.connection.refused
+        self.session, self.password = self.connection.session, self.connection.password
+        self.may_be_closed = False
+        self.planned = self.acked.copy()
+
+    def value(self):
+        self.values += 1
+        padding = b"." * self.chance.choice((10, 100, 1000, 20_000)) if self.chance.random() < 0.2 else b""
+        return b"%d-%d-" % (self.number, self.values) + padding
+
+    def name(self):
+        return f"{self.folder}/k{self.chance.randrange(NAMES)}"
+
+    def one(self):
+        """A request that a multi may hold too."""
+        chance, nodes = self.chance, self.planned.nodes
+        path = self.name()
+        node = nodes.get(path)
+        version = -1 if node is None or chance.random() < 0.5 else node[VERSION] + (chance.random() < 0.1)
+        draw = chance.random()
+        if node is None or draw < 0.1:
+            return (("ephemeral" if chance.random() < 0.3 else "create"), path, self.value())
+        if draw < 0.65:
+            return ("set", path, self.value(), version)
+        if draw < 0.9:
+            return ("delete", path, version)
+        return ("sequential", f"{self.folder}/s-", self.value())
+
+    def draw(self):
+        """The next request."""
+        chance = self.chance
+        if self.folder not in self.planned.nodes:
+            return ("create", self.folder, b"")
+        numbered = [path for path in self.planned.nodes if path.startswith(f"{self.folder}/s-")]
+        if len(numbered) > 40:
+            return ("delete", chance.choice(numbered), -1)
+        draw = chance.random()
+        if draw < 0.72:
+            return self.one()
+        if draw < 0.85:
+            parts = [self.one() for _ in range(chance.randrange(1, 6))]
+            if chance.random() < 0.3:
+                parts.insert(chance.randrange(len(parts) + 1), ("check", self.name(), chance.randrange(3)))
+            return ("multi", parts)
+        if draw < 0.95:
+            return ("shared", self.value().decode())
+        if draw < 0.995 or self.chance.random() < 0.5:
+            return ("acl", self.name())
+        return ("close",)
+
+    def push(self):
+        """Fills the window; returns the bytes to send."""
+        out = []
+        while len(self.on_its_way) < WINDOW and not self.may_be_closed:
+            what = self.draw()
+            err, answer = self.planned.apply(what, self.session)
+            self.on_its_way.append((what, err, answer))
+            out.append(self.encode(what))
+            if what[0] == "close":
+                self.may_be_closed = True
+        return b"".join(out)
+
+    def encode(self, what):
+        kind = what[0]
+        if kind == "multi":
+            return self.connection.encode(Op.MULTI, multi_body([encode_one(part) for part in what[1]]))
+        if kind == "close":
+            return self.connection.encode(Op.CLOSE_SESSION, b"")
+        if kind == "shared":
+            return self.connection.encode(Op.CREATE, create_body(f"{SHARED}/n-", what[1].encode(), OPEN, 2))
+        return self.connection.encode(*encode_one(what))
+
+    def take(self, payload):
+        """An answer: compares it with what had to come, and notes what is promised by it."""
+        if not self.on_its_way:
+            raise Wrong(f"writer {self.number}: an answer to nothing")
+        what, err_due, due = self.on_its_way.popleft()
+        _, zxid, err = struct.unpack_from(">iqi", payload)
+        body = payload[16:]
+        self.acked.apply(what, self.session, zxid)
+        if zxid <= self.zxid_max and what[0] != "check":
+            raise Wrong(f"writer {self.number}: zxid 0x{zxid:x} after 0x{self.zxid_max:x} for {what}")
+        self.zxid_max = zxid
+        self.answered["refused" if err_due else what[0]] += 1
+        came = self.read(what[0], err, body)
+        if what[0] == "shared" and err == OK:
+            self.acked.shared[what[1]] = came[1]
+            return
+        if came != (err_due, due):
+            raise Wrong(f"writer {self.number}: {what} was answered {came}, expected {(err_due, due)}")
+
+    @staticmethod
+    def read(kind, err, body):
+        if kind == "multi":
+            return read_multi(err, body)
+        if err != OK:
+            return err, None
+        if kind in ("create", "ephemeral", "sequential", "shared"):
+            return OK, body[4:].decode()
+        if kind == "set":
+            return OK, read_stat(body)["version"]
+        if kind == "acl":
+            return OK, read_stat(body)["aversion"]
+        return OK, None
+
+    def settle(self, actual, shared, zxid_floor):
+        """After a crash: finds how far the requests on their way got; returns how many took effect."""
+        state = self.acked.copy()
+        closed = False
+        difference = state.difference(actual, shared, zxid_floor)
+        first_difference, done = difference, 0
+        for what, _, _ in self.on_its_way if difference else ():
+            state.apply(what, self.session)
+            closed |= what[0] == "close"
+            done += 1
+            difference = state.difference(actual, shared, zxid_floor)
+            if difference is None:
+                break
+        if difference is not None:
+            raise Wrong(f"writer {self.number}, with {len(self.on_its_way)} requests on their way: no prefix of them explains "
+                        f"what is there. With none: {first_difference}. With all: {difference}. On their way: "
+                        f"{[what for what, _, _ in self.on_its_way][:8]}")
+        state.learn(actual, shared)
+        self.acked = state
+        if closed:
+            self.may_be_closed = "surely"
+        return done
+
+
+def encode_one(what):
+    kind, path = what[0], what[1]
+    if kind in ("create", "ephemeral", "sequential"):
+        return Op.CREATE, create_body(path, what[2], OPEN, {"create": 0, "ephemeral": 1, "sequential": 2}[kind])
+    if kind == "set":
+        return Op.SET_DATA, set_data_body(path, what[2], what[3])
+    if kind == "delete":
+        return Op.DELETE, path_version(path, what[2])
+    if kind == "check":
+        return Op.CHECK, path_version(path, what[2])
+    if kind == "acl":
+        return Op.SET_ACL, set_acl_body(path, OTHER_ACL, -1)
+    raise AssertionError(kind)
+
+
+def read_multi(err, body):
+    """(error, answers) as Model gives them; the errors are those of the single results."""
+    if not body:
+        return err, None
+    answers, at, errors = [], 0, False
+    while True:
+        kind, done, _ = struct.unpack_from(">i?i", body, at)
+        at += 9
+        if done:
+            break
+        if kind == Op.ERROR:
+            errors = True
+            answers.append(struct.unpack_from(">i", body, at)[0])
+            at += 4
+        elif kind == Op.CREATE:
+            length = struct.unpack_from(">i", body, at)[0]
+            answers.append(body[at + 4:at + 4 + length].decode())
+            at += 4 + length
+        elif kind == Op.SET_DATA:
+            answers.append(read_stat(body, at)["version"])
+            at += STAT.size
+        else:
+            answers.append(None)
+    if not errors:
+        return OK, answers
+    return next(answer for answer in answers if answer != OK), answers
+
+
+# --- the whole tree ------------------------------------------------------------------------------------
+
+def read_tree(connection):
+    """Path to (value, stat) of all znodes."""
+    tree = {}
+    level = ["/"]
+    while level:
+        datas = connection.ask(Op.GET_DATA, [path_watch(path, False) for path in level])
+        parents = []
+        for path, (_, err, body) in zip(level, datas):
+            if err != OK:
+                raise Wrong(f"reading {path}: error {err}")
+            length = struct.unpack_from(">i", body)[0]
+            value = None if length < 0 else body[4:4 + length]
+            stat = read_stat(body, 4 + max(length, 0))
+            tree[path] = (value, stat)
+            if stat["numChildren"]:
+                parents.append(path)
+        level = []
+        for path, (_, err, body) in zip(parents, connection.ask(Op.GET_CHILDREN, [path_watch(p, False) for p in parents])):
+            names, _ = read_strings(body)
+            if len(names) != tree[path][1]["numChildren"]:
+                raise Wrong(f"{path} lists {len(names)} children, its stat says {tree[path][1]['numChildren']}")
+            level += [f"{path}/{name}" if path != "/" else f"/{name}" for name in names]
+    return tree
+
+
+def digest(tree):
+    """AdHash of all znodes, as ZooKeeper's DigestCalculator defines it: what is below /zookeeper does not count."""
+    total = 0
+    for path, (value, stat) in tree.items():
+        if path.startswith("/zookeeper/"):
+            continue
+        creates = (stat["cversion"] + stat["numChildren"]) // 2
+        crc = zlib.crc32(b"" if path == "/" else path.encode())
+        crc = zlib.crc32(value or b"", crc)
+        crc = zlib.crc32(struct.pack(">qqqqqiiiq", stat["czxid"], stat["mzxid"], stat["pzxid"], stat["ctime"], stat["mtime"],
+                                     stat["version"], creates, stat["aversion"], stat["ephemeralOwner"]), crc)
+        total += crc
+    return total & ((1 << 64) - 1)
+
+
+def check_digest(server, connection, tree):
+    """Uses up zxids with requests that fail until the server keeps its digest, and compares."""
+    zxid = 0
+    while zxid % HASH_EVERY or not zxid:
+        missing = 1 if not zxid else HASH_EVERY - zxid % HASH_EVERY
+        zxid = connection.ask(Op.DELETE, [path_version("/no-such-znode", -1)] * missing)[-1][0]
+    lines = four_letters(server.host, server.port, b"hash").decode().split("\n")
+    kept = dict(line.split(": ") for line in lines if ": " in line)
+    found = kept.get(f"{zxid:x}")
+    due = digest(tree)
+    if found is None:
+        raise Wrong(f"`hash` has nothing for zxid {zxid:x}: {lines[-5:]}")
+    if int(found) & ((1 << 64) - 1) != due:
+        raise Wrong(f"at zxid {zxid:x} the server's digest is {int(found) & ((1 << 64) - 1):x}, that of its znodes is {due:x}")
+
+
+# --- rounds --------------------------------------------------------------------------------------------
+
+class Crash:
+    def __init__(self, options):
+        self.options = options
+        self.chance = random.Random(options.seed)
+        self.writers = [Writer(number, random.Random(f"{options.seed}/{number}")) for number in range(options.writers)]
+        config = {"tickTime": 2000, "maxSessionTimeout": SESSION_MS, "snapCount": options.snap_count, "preAllocSize": 64,
+                  "autopurge.snapRetainCount": 3, "autopurge.purgeInterval": 1}
+        self.server = Server(options.server, config)
+        self.figures = Counter()
+        self.zxid_max = 0
+        self.start_seconds = []
+
+    @property
+    def address(self):
+        return self.server.host, self.server.port
+
+    def run(self):
+        for number in range(self.options.rounds):
+            try:
+                self.round(number)
+            except Wrong as wrong:
+                raise Wrong(f"round {number}, seed {self.options.seed}: {wrong}\nserver's log:\n{self.server.log_tail()}")
+            except (OSError, RuntimeError, struct.error) as error:
+                raise Wrong(f"round {number}, seed {self.options.seed}: {error!r}\nserver's log:\n{self.server.log_tail()}")
+        try:
+            self.start_seconds.append(self.server.start())
+            self.verify()
+            self.server.stop()
+        except (Wrong, OSError, RuntimeError, struct.error) as error:
+            raise Wrong(f"after the last round, seed {self.options.seed}: {error}\n{self.server.log_tail()}")
+        for _, _, names in os.walk(self.server.data_folder):
+            self.figures.update(f"{name.partition('.')[0]} files at the end" for name in names if name[:3] in ("log", "sna"))
+
+    def round(self, number):
+        chance = self.chance
+        while number and chance.random() < 0.2:
+            # Killed while it recovers: a recovery must be as safe as a run.
+            self.server.spawn()
+            time.sleep(chance.random() * (0.3 if self.options.server == "zoo" else 2.0))  # not to wait: the moment of death
+            self.server.kill()
+            self.figures["killed while starting"] += 1
+        self.start_seconds.append(self.server.start())
+        if number == 0:
+            connection = Connection(self.address)
+            connection.ask(Op.CREATE, [create_body(TOP, b"", OPEN, 0), create_body(SHARED, b"", OPEN, 0)])
+            connection.close()
+        else:
+            self.verify()
+        for writer in self.writers:
+            writer.connect(self.address)
+        sabotage = self.options.sabotage and number == self.options.rounds - 1
+        if sabotage:
+            before = self.server.data_folder + "-before"
+            self.server.kill()
+            shutil.copytree(self.server.data_folder, before)
+            self.server.start()
+            for writer in self.writers:
+                writer.connection.sock.close()
+                writer.connect(self.address)
+        self.load(chance.uniform(0.02, self.options.load_seconds) if not sabotage else self.options.load_seconds)
+        if sabotage:
+            shutil.rmtree(self.server.data_folder)
+            os.rename(before, self.server.data_folder)
+
+    def verify(self):
+        connection = Connection(self.address)
+        tree = read_tree(connection)
+        shared = {}
+        for path, (value, _) in tree.items():
+            if path.startswith(SHARED + "/"):
+                if value.decode() in shared:
+                    raise Wrong(f"{value!r} was created twice")
+                shared[value.decode()] = path
+        folders = {writer.folder: {} for writer in self.writers}
+        for path, found in tree.items():
+            parts = path.split("/")
+            if path.startswith(TOP + "/w"):
+                folders["/".join(parts[:3])][path] = found
+            elif path not in ("/", TOP, SHARED) and not path.startswith((SHARED + "/", "/zookeeper")):
+                raise Wrong(f"{path} was never created")
+        shared_by = {writer.number: {} for writer in self.writers}
+        for value, path in shared.items():
+            shared_by[int(value.split("-")[0])][value] = path
+        floor = max(writer.zxid_max for writer in self.writers) if all(w.zxid_max for w in self.writers) else 0
+        # What was on its way may be older than the newest answer to another writer: only a writer's own answers bound it.
+        for writer in self.writers:
+            self.figures["on their way"] += len(writer.on_its_way)
+            done = writer.settle(folders[writer.folder], shared_by[writer.number], writer.zxid_max)
+            self.figures["of these done"] += done
+            writer.on_its_way.clear()
+        changed = [path for path, (_, stat) in tree.items() if stat["aversion"] and path.startswith(TOP)]
+        for path, (_, err, body) in zip(changed, connection.ask(Op.GET_ACL, [string(path) for path in changed])):
+            if err != OK or body[:-STAT.size] != vector(OTHER_ACL, acl):
+                raise Wrong(f"{path} has another access control list than it was given: {body!r}")
+        newest = connection.ask(Op.EXISTS, [path_watch("/", False)])[0][0]
+        if newest < floor:
+            raise Wrong(f"the server is at zxid 0x{newest:x}, and had acknowledged 0x{floor:x}")
+        check_digest(self.server, connection, tree)
+        if len(shared) > SHARED_MAX:
+            for _, err, _ in connection.ask(Op.DELETE, [path_version(path, -1) for path in shared.values()]):
+                if err != OK:
+                    raise Wrong(f"emptying the shared folder: error {err}")
+            for writer in self.writers:
+                writer.acked.shared.clear()
+        connection.close()
+
+    def load(self, seconds):
+        """All writers at once, until the moment of death; then what had been sent is still read."""
+        selector = selectors.DefaultSelector()
+        for writer in self.writers:
+            writer.connection.sock.setblocking(False)
+            selector.register(writer.connection.sock, selectors.EVENT_READ, writer)
+        unsent = {writer: writer.push() for writer in self.writers}
+        death = time.monotonic() + seconds
+        killed = False
+        while selector.get_map():
+            if not killed and time.monotonic() >= death:
+                self.server.kill()
+                killed = True
+            for writer in self.writers:
+                if unsent[writer] and not killed:
+                    unsent[writer] = self.send(writer, unsent[writer])
+            for key, _ in selector.select(timeout=0.005 if not killed else 1.0):
+                writer = key.data
+                try:
+                    chunk = writer.connection.sock.recv(1 << 18)
+                except BlockingIOError:
+                    continue
+                except OSError:
+                    chunk = b""
+                writer.connection.received += chunk
+                for payload in writer.connection.frames():
+                    writer.take(payload)
+                if not chunk:
+                    selector.unregister(writer.connection.sock)
+                    writer.connection.sock.close()
+                    if not killed:
+                        self.reopen(writer, selector)
+                        unsent[writer] = writer.push()
+                elif not killed and len(writer.on_its_way) <= WINDOW // 2:
+                    unsent[writer] += writer.push()
+        for writer in self.writers:
+            self.figures.update(writer.answered)
+            writer.answered.clear()
+
+    @staticmethod
+    def send(writer, data):
+        try:
+            return data[writer.connection.sock.send(data):]
+        except BlockingIOError:
+            return data
+        except OSError:
+            return b""
+
+    def reopen(self, writer, selector):
+        """The server hung up: only after a closeSession it may."""
+        if not writer.may_be_closed or writer.on_its_way:
+            raise Wrong(f"writer {writer.number}: the server hung up with {len(writer.on_its_way)} requests on their way")
+        writer.may_be_closed = "surely"
+        writer.connect(self.address)
+        writer.connection.sock.setblocking(False)
+        selector.register(writer.connection.sock, selectors.EVENT_READ, writer)
+
+
+def offline_checks(server):
+    """What the server's own tools say of the data folder."""
+    complaints = []
+    for words in (["log", "verify"], ["snapshot", "verify"]):
+        binary = server.command()[0]
+        done = subprocess.run([binary, *words, server.data_folder], capture_output=True, timeout=120)
+        if done.returncode != 0:
+            complaints.append(f"{' '.join(words)} ended with {done.returncode}: {(done.stdout + done.stderr)[-1000:].decode()}")
+    return complaints
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--server", choices=["zoo", "apache"], default="zoo")
+    parser.add_argument("--rounds", type=int, default=int(os.environ.get("ZOO_CRASH_ROUNDS", "40")))
+    parser.add_argument("--writers", type=int, default=6)
+    parser.add_argument("--load-seconds", type=float, default=0.6, help="a load lasts at most so long")
+    parser.add_argument("--snap-count", type=int, default=500)
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
+    parser.add_argument("--sabotage", action="store_true", help="only the checker's own test")
+    parser.add_argument("--no-self-test", action="store_true", help="leave out the checker's own test, which comes first")
+    parser.add_argument("--keep", action="store_true", help="keep the data folder")
+    options = parser.parse_args()
+    if not options.sabotage and not options.no_self_test:
+        self_test = subprocess.run([sys.executable, "-m", __package__, "--server", options.server, "--rounds", "3", "--sabotage"])
+        if self_test.returncode != 0:
+            print("WRONG the checker does not find a loss that it was given: its verdict is worth nothing")
+            return 1
+    print(f"seed {options.seed}", flush=True)
+    begin = time.monotonic()
+    crash = Crash(options)
+    complaints = []
+    try:
+        crash.run()
+        if options.server == "zoo":
+            complaints = offline_checks(crash.server)
+    except Wrong as wrong:
+        complaints = [str(wrong)]
+    finally:
+        if options.keep or (complaints and not options.sabotage):
+            crash.server.kill()
+            print(f"the data is in {crash.server.folder}")
+        else:
+            crash.server.close()
+    if options.sabotage:
+        # Only the last state was put back: a complaint before that is about something else.
+        found = bool(complaints) and complaints[0].startswith("after the last round")
+        print(f"the loss was {'found out' if found else 'NOT found out'}: {' '.join(complaints)[:300]}")
+        return 0 if found else 1
+    for complaint in complaints:
+        print(f"WRONG {complaint}")
+    counts = ", ".join(f"{count} {name}" for name, count in sorted(crash.figures.items()))
+    starts = sorted(crash.start_seconds) or [0.0]
+    print(f"acknowledged by kind and other counts: {counts}")
+    print(f"FIGURE crash, {options.server}: {options.rounds} rounds of kill -9, {len(complaints)} broken promises, "
+          f"{sum(crash.figures[k] for k in KINDS)} acknowledged, start {starts[len(starts) // 2]:.2f} s (at most "
+          f"{starts[-1]:.2f}), {time.monotonic() - begin:.0f} s")
+    return 1 if complaints else 0
+
+
+KINDS = ("create", "ephemeral", "sequential", "set", "delete", "multi", "shared", "acl", "close", "refused")
+
+if __name__ == "__main__":
+    sys.exit(main())
