@@ -106,18 +106,18 @@ pub enum OpenError {
 }
 
 /// The log folder or the snapshot folder.
-pub(super) struct Place {
-    pub(super) folder: PathBuf,
+pub(super) struct LockedFolder {
+    pub(super) path: PathBuf,
     pub(super) directory: File,
     pub(super) direct: bool,
     pub(super) durability: Durability,
     /// Directory entries have changed since the last sync.
     pub(super) is_changed: bool,
     /// Held for as long as the ring lives.
-    _lock: File,
+    lock: File,
 }
 
-impl Place {
+impl LockedFolder {
     /// Creates the folder if it is missing, and locks it. It starts as changed, because renames by the previous process
     /// may not be durable.
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
@@ -137,21 +137,21 @@ impl Place {
         let device = directory.metadata().map_err(failed("reading its metadata"))?.dev();
         let lock = lock_folder(folder)?;
         Ok(Self {
-            folder: folder.to_owned(),
+            path: folder.to_owned(),
             directory,
             direct: options.direct,
             durability: options.durability.unwrap_or_else(|| Durability::of_device(device)),
             is_changed: true,
-            _lock: lock,
+            lock,
         })
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn join(&self, name: &str) -> PathBuf {
         assert!(
             !name.is_empty() && !name.contains('/') && name != "..",
             "invalid file name {name:?} in the data folder"
         );
-        self.folder.join(name)
+        self.path.join(name)
     }
 
     /// Makes the directory entries durable.
@@ -168,6 +168,14 @@ impl Place {
             options.custom_flags(libc::O_DIRECT);
         }
         options
+    }
+}
+
+/// Closing the file is not enough. If another thread is starting a child process, the child shares the lock until it
+/// calls exec, and an immediate restart would find the folder in use.
+impl Drop for LockedFolder {
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
     }
 }
 
