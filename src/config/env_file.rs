@@ -2,13 +2,16 @@
 //! flags there.
 //!
 //! No shell is run. Plain assignments are evaluated, with variables and quotes as in
-//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. Other lines are reported, so that the operator can set those flags
-//! elsewhere.
+//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. A command substitution becomes [`UNKNOWN`], so that the other flags of
+//! the assignment still apply. Such lines and all others are reported, so that the operator can set those flags elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The files, in the order in which `zkEnv.sh` reads them.
 pub(super) const NAMES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
+
+/// Stands for the output of a command. No real variable can contain it.
+pub(super) const UNKNOWN: char = '\0';
 
 /// Variables of the environment by name.
 pub type Variables = BTreeMap<String, String>;
@@ -37,7 +40,7 @@ pub(super) fn assign(script: &str, variables: &mut Variables) -> Problems {
                 problems.lines.push(line);
             }
             depth = if ends { depth.saturating_sub(1) } else { depth + usize::from(begins) };
-        } else if !execute(&words, variables, &mut problems.unset) {
+        } else if !execute(&words, variables, &mut problems.unset) || words.iter().any(|word| word.has_substitution) {
             problems.lines.push(line);
         }
     }
@@ -85,6 +88,7 @@ struct Word {
     text: String,
     /// Whether the word can be evaluated without a shell.
     is_plain: bool,
+    has_substitution: bool,
     unset: BTreeSet<String>,
 }
 
@@ -162,8 +166,10 @@ impl Reader<'_> {
                 (_, Some(open)) if letter == open => quote = None,
                 (_, Some('\'')) => word.text.push(letter),
                 ('\\', _) => self.escaped(quote.is_some(), &mut word),
+                ('`', _) => self.substitution('`', &mut word),
+                ('$', _) if self.peek() == Some('(') => self.substitution(')', &mut word),
                 ('$', _) => self.variable(variables, &mut word),
-                ('`', _) | ('&' | '|' | '<' | '>' | '(' | ')', None) => {
+                ('&' | '|' | '<' | '>' | '(' | ')', None) => {
                     word.is_plain = false;
                     word.text.push(letter);
                 }
@@ -173,6 +179,20 @@ impl Reader<'_> {
         // An unterminated quote.
         word.is_plain &= quote.is_none();
         word
+    }
+
+    /// Skips a command substitution up to its `end`.
+    fn substitution(&mut self, end: char, word: &mut Word) {
+        word.text.push(UNKNOWN);
+        word.has_substitution = true;
+        let mut depth = 0;
+        while let Some(letter) = self.next() {
+            depth += i32::from(letter == '(') - i32::from(letter == ')');
+            if letter == end && depth <= 0 {
+                return;
+            }
+        }
+        word.is_plain = false;
     }
 
     /// Reads the character after a backslash. Inside double quotes, a backslash escapes only special characters.
@@ -202,7 +222,7 @@ impl Reader<'_> {
             }
         };
         if !is_name(name) || default.is_some_and(|default| default.contains(['$', '`', '"', '\'', '\\'])) {
-            // A command substitution, a script argument or a complex expansion.
+            // A script argument or a complex expansion.
             word.is_plain = false;
             word.text.push('$');
             return;
@@ -249,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_shell_is_named_and_changes_nothing() {
+    fn what_needs_a_shell_is_named_and_not_run() {
         let script = "X=`hostname`\n\
             SERVER_JVMFLAGS=\"-Dhost=$(hostname)\"\n\
             ulimit -n 65536\n\
@@ -263,7 +283,8 @@ mod tests {
             V=\"open\n";
         let (variables, problems) = run(script, &[]);
         assert_eq!(problems.lines, [1, 2, 3, 4, 9, 10, 13, 14, 15, 16]);
-        assert_eq!(variables, Variables::from([("JVMFLAGS".to_owned(), "-Dok=1".to_owned())]));
+        let expected = [("JVMFLAGS", "-Dok=1"), ("SERVER_JVMFLAGS", "-Dhost=\0"), ("X", "\0")];
+        assert_eq!(variables, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::env_file::{self, Variables};
-use super::error::Location;
+use super::error::{ConfigError, ErrorKind, Location};
 use super::notices::{Notice, NoticeKind};
 
 /// The variables of the environment, in the order in which `zkServer.sh` joins them.
@@ -63,6 +63,10 @@ const FILE_ONLY: &[&str] = &[
     "tickTime",
     "version",
 ];
+
+/// Keys that keep clients out, each with the value that turns this protection off.
+const PROTECTIONS: &[(&str, &str)] =
+    &[("sessionRequireClientSASLAuth", "false"), ("enforce.auth.enabled", "false"), ("allowSaslFailedClients", "true")];
 
 /// Properties of Apache's loggers begin with one of these.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
@@ -124,6 +128,27 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
+    /// Checks that no protection is lost with a part of a script that needs a shell. `is_set` tells whether a key has
+    /// a value from any source.
+    pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
+        for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
+            let flag = format!("-Dzookeeper.{key}=");
+            let turns_on = |line: &str| {
+                let code = line.split(" #").next().unwrap_or(line).trim_start();
+                !code.starts_with('#') && code.split_once(&flag).is_some_and(|(_, value)| !value.starts_with(off))
+            };
+            for (file, text) in &self.scripts {
+                if let Some(index) = text.lines().position(turns_on) {
+                    let problem = "this flag protects the data, but only a shell could tell whether it applies";
+                    let error =
+                        ConfigError::new(ErrorKind::Unprotected, problem, "set the key to true or false in zoo.cfg");
+                    return Err(error.key(*key).at(Some(Location::Line { file: file.clone(), line: index + 1 })));
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn place(&self, flag: &str) -> Location {
         if self.environment.split_ascii_whitespace().any(|own| own == flag) {
             return Location::Environment;
@@ -160,8 +185,8 @@ impl Flags {
 }
 
 fn join(variables: &Variables) -> String {
-    let flags: Vec<_> = VARIABLES.iter().filter_map(|name| variables.get(*name)).map(String::as_str).collect();
-    flags.join(" ")
+    let flags = VARIABLES.iter().filter_map(|name| variables.get(*name)).flat_map(|text| text.split_ascii_whitespace());
+    flags.filter(|flag| !flag.contains(env_file::UNKNOWN)).collect::<Vec<_>>().join(" ")
 }
 
 /// The notice for a script that could only partly be evaluated.
@@ -175,7 +200,7 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
             ("lines", "are not plain assignments")
         };
         parts.push(format!(
-            "{these} {} {are} and did not run: set those flags in SERVER_JVMFLAGS or zoo.cfg",
+            "{these} {} {are}, so flags that need a shell are ignored: set them in SERVER_JVMFLAGS or zoo.cfg",
             lines.join(", ")
         ));
     }
@@ -259,6 +284,29 @@ mod tests {
         assert_eq!(places, [Some(Location::File(path("zookeeper-env.sh"))), Some(line("java.env", 3))]);
         assert!(notices[0].text.starts_with("line 2 is not a plain assignment"), "{}", notices[0].text);
         assert!(notices[1].key == "-javaagent" && notices[1].text.contains("mntr"), "{notices:?}");
+    }
+
+    #[test]
+    fn a_protection_is_never_lost_with_a_line_that_needs_a_shell() {
+        let flag = "-Dzookeeper.sessionRequireClientSASLAuth";
+        for (script, applies, is_refused) in [
+            (
+                format!("JVMFLAGS=\"-Xloggc:/gc-$(date \"+%s %N\").log -Djute.maxbuffer=`cat x` {flag}=true\""),
+                true,
+                false,
+            ),
+            (format!("JVMFLAGS={flag}=$(cat x)"), false, true),
+            (format!("if true; then\n JVMFLAGS={flag}=true\nfi"), false, true),
+            (format!("if true; then\n JVMFLAGS={flag}=false\nfi"), false, false),
+            (format!("# JVMFLAGS={flag}=true"), false, false),
+        ] {
+            let folder = tempfile::tempdir().expect("a folder");
+            fs::write(folder.path().join("java.env"), &script).expect("written");
+            let flags = Flags::read(&Variables::new(), Some(folder.path()), &mut Vec::new());
+            assert_eq!(flags.settings().count(), usize::from(applies), "{script}");
+            assert_eq!(flags.check_protections(|_| applies).is_err(), is_refused, "{script}");
+            assert!(flags.check_protections(|_| true).is_ok(), "zoo.cfg decides");
+        }
     }
 
     #[test]

@@ -79,6 +79,7 @@ pub fn load_with_environment(
         }
         settings.add(key, value, Location::CommandLine);
     }
+    flags.check_protections(|wanted| settings.iter().any(|(key, _)| key == wanted))?;
     assemble(settings, member_lines, file, machine)
 }
 

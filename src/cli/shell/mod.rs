@@ -144,7 +144,8 @@ impl Shell {
     /// Commands from a terminal, with editing, history and completion.
     fn edit_lines(&mut self) -> Result<(), ReadlineError> {
         let config = Config::builder().completion_type(CompletionType::List).auto_add_history(false);
-        let config = config.max_history_size(HISTORY_LINES_MAX)?.build();
+        // With bracketed paste, the editor would return several pasted lines as one command.
+        let config = config.bracketed_paste(false).max_history_size(HISTORY_LINES_MAX)?.build();
         let mut editor: Editor<Completer, FileHistory> = Editor::with_config(config)?;
         editor.set_helper(Some(Completer::new(Arc::clone(&self.client), Arc::clone(&self.screen))));
         // Ctrl-D arrives as Ctrl-@ if it is sent while the terminal is not in raw mode, that is, between two lines of a
