@@ -77,8 +77,11 @@ impl Epoch {
     }
 }
 
-/// Identifies a history. The first leader of an ensemble chooses it at random, and members save it with the data.
-/// Apache ZooKeeper has no such id. 0 means unknown.
+/// Identifies a history. A leader that has no id chooses one, and members save it with the data. Apache ZooKeeper has
+/// no such id. 0 means unknown.
+///
+/// If that leader has no data either, the history begins with it. The id then holds the byte `0xe5`, the time in units of
+/// 16 ms (38 bits) and 18 random bits. All other ids are random, and say nothing about the beginning.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -86,6 +89,30 @@ pub struct HistoryId(pub u64);
 impl HistoryId {
     /// Unknown: the history is from one of Apache's servers or an earlier release.
     pub const UNKNOWN: Self = Self(0);
+
+    const BEGINNING_TAG: u64 = 0xe5;
+    const RANDOM_BITS: u32 = 18;
+
+    /// The id of a history that begins now, with an empty tree. `unix_ms` is the wall-clock time.
+    pub const fn beginning_at(unix_ms: u64, random: u64) -> Self {
+        let time = (unix_ms >> 4) & ((1 << 38) - 1);
+        Self(Self::BEGINNING_TAG << 56 | time << Self::RANDOM_BITS | random & ((1 << Self::RANDOM_BITS) - 1))
+    }
+
+    /// An id for a history that already has data.
+    pub const fn of_existing_data(random: u64) -> Self {
+        // Setting the lowest bit avoids `UNKNOWN`, and clearing the highest avoids the tag.
+        Self(random >> 1 | 1)
+    }
+
+    const fn beginning(self) -> Option<u64> {
+        if self.0 >> 56 == Self::BEGINNING_TAG { Some(self.0 >> Self::RANDOM_BITS) } else { None }
+    }
+
+    /// Whether this history began with an empty tree, later than `other`. An unknown beginning counts as earlier.
+    pub fn is_younger_than(self, other: Self) -> bool {
+        self.beginning() > other.beginning()
+    }
 
     /// Whether both are known and not the same.
     pub const fn contradicts(self, other: Self) -> bool {
@@ -138,5 +165,20 @@ mod tests {
     #[should_panic(expected = "rolled over")]
     fn zxid_never_runs_into_the_next_epoch() {
         let _ = Zxid::new(Epoch(1), Zxid::COUNTER_MAX).next();
+    }
+
+    #[test]
+    fn only_a_history_with_a_known_beginning_can_be_younger() {
+        let [first, second] = [(1_700_000_000_000, u64::MAX), (1_700_000_000_016, 0)]
+            .map(|(ms, random)| HistoryId::beginning_at(ms, random));
+        assert!(second.is_younger_than(first) && !first.is_younger_than(second) && !first.is_younger_than(first));
+        for other in [0, u64::MAX, second.0, second.0 << 1].map(HistoryId::of_existing_data) {
+            assert!(
+                other != HistoryId::UNKNOWN
+                    && first.is_younger_than(other)
+                    && !other.is_younger_than(HistoryId::UNKNOWN)
+            );
+        }
+        assert!(first.is_younger_than(HistoryId::UNKNOWN));
     }
 }

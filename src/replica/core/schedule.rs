@@ -35,6 +35,10 @@ impl Schedule {
         }
     }
 
+    pub(crate) fn forbid_expiry_at(&mut self, now: Instant) {
+        self.expires_from = self.expires_from.max(now + Duration::from_millis(1));
+    }
+
     pub(crate) fn allows_expiry(&self, now: Instant) -> bool {
         now >= self.expires_from
     }

@@ -4,6 +4,8 @@
 //! machine) or partitioned may have been replaced, and its clients' sessions may have expired. Each shard checks the lease by its own
 //! clock, and delays answers after it has expired until it is renewed or the member steps down.
 
+use std::time::Duration;
+
 use super::options::MemberOptions;
 use crate::time::Instant;
 
@@ -14,11 +16,21 @@ pub(crate) struct Lease {
     /// Whether it was logged that the current lease has expired.
     has_logged_expiry: bool,
     last_event: Instant,
+    /// When the lease expired, during a [`Gap`].
+    gap_start: Option<Instant>,
+}
+
+/// A time of more than a tick without a lease. A shorter one ends no session: a waiting connection counts as active.
+pub(super) enum Gap {
+    None,
+    Open,
+    /// The lease is back after this time.
+    Closed(Duration),
 }
 
 impl Lease {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { until: Instant(0), has_logged_expiry: false, last_event: now }
+        Self { until: Instant(0), has_logged_expiry: false, last_event: now, gap_start: None }
     }
 
     pub(super) const fn until(&self) -> Instant {
@@ -32,6 +44,18 @@ impl Lease {
         if confirmed <= self.until || !is_held_back() {
             self.until = confirmed;
         }
+        if confirmed == Instant(0) {
+            self.gap_start = None;
+        }
+    }
+
+    /// Called at each tick of a leader. Reports [`Gap::Closed`] once per gap.
+    pub(super) fn track_gap(&mut self, now: Instant, options: &MemberOptions) -> Gap {
+        if self.until > Instant(0) && now > self.until + options.ticks(1) {
+            self.gap_start.get_or_insert(self.until);
+            return Gap::Open;
+        }
+        self.gap_start.take().map_or(Gap::None, |start| Gap::Closed(now.since(start)))
     }
 
     /// Warns once per expiry. Otherwise nothing would explain why clients of a lagging member wait.

@@ -82,6 +82,16 @@ fn replica(id: i64, membership: &Arc<Membership>, options: pipeline::Options, no
 
 /// A server that has this state, and no epochs.
 fn replica_with(id: i64, membership: &Arc<Membership>, options: pipeline::Options, now: Now, tree: Tree) -> Replica {
+    replica_from(id, membership, options, now, (tree, Epochs::default()))
+}
+
+fn replica_from(
+    id: i64,
+    membership: &Arc<Membership>,
+    options: pipeline::Options,
+    now: Now,
+    (tree, epochs): (Tree, Epochs),
+) -> Replica {
     let zxid = tree.view().zxid();
     let sessions = Sessions::new(2000, first_id(ServerId(id), now.wall));
     let pipeline = Pipeline::new(options, tree, sessions, zxid);
@@ -117,7 +127,7 @@ fn replica_with(id: i64, membership: &Arc<Membership>, options: pipeline::Option
         data_folders: Vec::new(),
     };
     let history = History::new(HistoryOptions::default(), zxid);
-    Replica::join(options, ensemble, pipeline, Epochs::default(), history, now)
+    Replica::join(options, ensemble, pipeline, epochs, history, now)
 }
 
 fn member(replica: &Replica) -> &Member {

@@ -176,7 +176,7 @@ impl LogCore {
 
     /// Whether the disk has yet to complete an operation.
     pub const fn has_io_in_flight(&self) -> bool {
-        self.append.is_some() || self.background.is_some()
+        self.is_appending() || !self.background.is_free()
     }
 
     /// Whether a frame is in flight.

@@ -91,11 +91,28 @@ impl Learner {
     /// compared.
     ///
     /// Records of epoch 0 come from a standalone server, and two such servers have different records with the same
-    /// zxids. Otherwise the history ids decide. Histories from Apache or from earlier releases have no id.
+    /// zxids. Otherwise the history ids decide. Data from Apache or from earlier releases has no id. It is suspect if the
+    /// leader's history began empty under one of our leaders, because that leader gave its id to its followers.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
-        own.contradicts(leaders) || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
+        own.contradicts(leaders)
+            || self.has_younger_leader()
+            || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
+    }
+
+    /// Whether this server has data, and the leader's history began with an empty tree after this server's.
+    pub fn has_younger_leader(&self) -> bool {
+        self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
+    }
+
+    /// Whether going back to `zxid` suggests that the leader has lost its data, while no history ids can tell.
+    ///
+    /// A later leader often discards the end of an earlier epoch. It is rare that a leader discards everything, or
+    /// records of its own epoch.
+    pub fn is_suspect_rollback(&self, zxid: Zxid) -> bool {
+        let is_unproven = self.told_history() == HistoryId::UNKNOWN || self.leaders_history == HistoryId::UNKNOWN;
+        is_unproven && zxid < self.last_logged && (zxid == Zxid::ZERO || self.epoch <= self.last_logged.epoch())
     }
 
     pub(super) fn accepted_is_saved(&mut self, now: Instant) {

@@ -46,6 +46,10 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
+            // A snapshot shows what would be lost, and the storage keeps the files that it replaces.
+            PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
+                Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
+            }
             PacketType::DIFF => {
                 self.phase = LearnerPhase::Synchronising;
                 self.adopt(self.last_logged);

@@ -345,6 +345,36 @@ fn zk5094_a_truncation_is_durable_before_anything_follows() {
 }
 
 #[test]
+fn a_leader_that_may_have_lost_its_data_has_to_send_a_snapshot() {
+    let (old, young) = (HistoryId::beginning_at(1 << 40, 1), HistoryId::beginning_at(1 << 41, 1));
+    let (none, adopted) = (HistoryId::UNKNOWN, HistoryId::of_existing_data(7));
+    let (diff, trunc) = (PacketType::DIFF, PacketType::TRUNC);
+    for (own, leaders, epoch, kind, to, wants_snapshot) in [
+        (none, young, 5, diff, zxid(4, 9), true),
+        (none, young, 5, trunc, zxid(4, 5), true),
+        (old, none, 4, trunc, zxid(4, 5), true),
+        (none, none, 5, trunc, Zxid::ZERO, true),
+        (none, adopted, 4, trunc, zxid(4, 5), true),
+        (none, adopted, 5, diff, zxid(4, 9), false),
+        (old, none, 5, trunc, zxid(4, 5), false),
+        (old, old, 4, trunc, zxid(4, 5), false),
+    ] {
+        let options = Options { history: own, ..options() };
+        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
+        learner.connected(NOW);
+        learner.packet(
+            NOW,
+            QuorumPacket::with_data(PacketType::LEADERINFO, zxid(epoch, 0), LeaderInfo::to_bytes(leaders)),
+        );
+        learner.epochs_saved(NOW, Epoch(epoch), Epoch(4));
+        actions(&mut learner);
+        let caused = feed(&mut learner, [packet(kind, to)]);
+        let is_abandoned = matches!(caused[..], [LearnerAction::Abandon { want_snapshot: true, .. }]);
+        assert_eq!(is_abandoned, wants_snapshot, "{own:?} {leaders:?} {epoch} {kind:?} {to}: {caused:?}");
+    }
+}
+
+#[test]
 fn zk1154_zk3701_a_truncation_that_missed_its_place_is_no_base() {
     for last in [zxid(4, 4), zxid(4, 6), zxid(4, 7)] {
         let mut learner = registered(false);

@@ -6,8 +6,8 @@
 //! whether it contains this member's data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
 //! Two unrelated histories can also meet in an election, when all servers start together. Then the votes have decided by epoch and length,
-//! so the member follows, and the storage keeps the replaced files. This does not apply to data of a standalone server: it has no epoch
-//! that a vote could compare.
+//! so the member follows, and the storage keeps the replaced files. There are two exceptions. A history that began later never replaces an
+//! older one, even if it has reached a later epoch. And data of a standalone server has no epoch that a vote could compare.
 //!
 //! A member that has refused keeps its data, serves nobody, and takes no part in elections, so the others go on without it. From time
 //! to time it looks for a leader again, without a vote: the operator may have given the ensemble another state meanwhile.
@@ -35,9 +35,10 @@ pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     }
 }
 
-/// The local data that this snapshot would delete, if the leader has a different history.
+/// The local data that this snapshot would delete, if the leader may have a different history.
 pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<Loss> {
-    zab.is_of_another_history().then(|| cx.core.pipeline().view().loss_by(state.view()))?
+    let is_suspect = zab.is_of_another_history() || zab.is_suspect_rollback(state.view().zxid());
+    is_suspect.then(|| cx.core.pipeline().view().loss_by(state.view()))?
 }
 
 /// Whether this loss is a reason to refuse the leader.
@@ -45,13 +46,13 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
     let log_end = cx.core.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
     // Members of one ensemble may have different ids if Apache's servers have led it. Then they share most znodes.
-    was_standalone || loss.survivors == 0 && !cx.handover.has_voted_for(zab.leader())
+    was_standalone || loss.survivors == 0 && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
 /// This member's data, if the leader has another history and an earlier epoch, so that it cannot even send its state.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     let is_younger = zab.epoch() == Epoch(0)
-        && zab.leaders_history().contradicts(cx.disk.epochs().history)
+        && (zab.leaders_history().contradicts(cx.disk.epochs().history) || zab.has_younger_leader())
         && cx.core.log_end() > Zxid::ZERO;
     let empty = is_younger.then(|| Tree::new(*cx.core.pipeline().tree().options()))?;
     cx.core.pipeline().view().loss_by(empty.view())

@@ -18,6 +18,7 @@ use crate::replica::batch::ReplyKind;
 use crate::replica::core::{ClientRequest, Core, Launch, Moments, SyncKind, clients};
 use crate::replica::event::{Action, Event, LearnerRank, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::lease::Gap;
 use crate::replica::member::{doubt, reconfiguring};
 use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, Standing};
 use crate::replica::primary::{self, Asker, Endings, Primary};
@@ -138,8 +139,10 @@ impl Leading {
 
 /// Draws an id for the history of a leader that has none.
 fn draw_history(cx: &Context<'_>) -> HistoryId {
-    let time = cx.core.now().wall.0.cast_unsigned().rotate_left(20);
-    HistoryId((cx.options.seed ^ time ^ cx.options.my_id.0.cast_unsigned()).max(1))
+    let time = cx.core.now().wall.0.cast_unsigned();
+    let random = cx.options.seed ^ time.rotate_left(20) ^ cx.options.my_id.0.cast_unsigned();
+    let is_beginning = cx.core.log_end() == Zxid::ZERO && cx.disk.epochs().current == Epoch(0);
+    if is_beginning { HistoryId::beginning_at(time, random) } else { HistoryId::of_existing_data(random) }
 }
 
 /// Queries.
@@ -226,6 +229,13 @@ impl Leading {
     }
 
     pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
+        // Without a lease the shards answer no client, so clients cannot keep their sessions alive.
+        let now = cx.now();
+        match cx.lease.track_gap(now, cx.options) {
+            Gap::None => {}
+            Gap::Open => cx.core.schedule_mut().forbid_expiry_at(now),
+            Gap::Closed(length) => cx.core.pipeline_mut().sessions_mut().postpone(length, now),
+        }
         primary::maintain(self, cx.core)
     }
 

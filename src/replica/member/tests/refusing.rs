@@ -1,13 +1,18 @@
 //! A server that stood alone becomes one of three.
 
 use super::*;
+use crate::ids::HistoryId;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 /// What a server wrote while it stood alone.
 fn old_tree(options: &pipeline::Options) -> Tree {
+    tree_of_epoch(options, 0)
+}
+
+fn tree_of_epoch(options: &pipeline::Options, epoch: u32) -> Tree {
     let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
     for counter in 1..=3 {
-        let zxid = Zxid::new(Epoch(0), counter);
+        let zxid = Zxid::new(Epoch(epoch), counter);
         let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(7), op: OpCode::CREATE };
         let create = CreateTxn {
             path: format!("/old{counter}").into(),
@@ -123,5 +128,28 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
         assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "{terms} terms: {:?}", world.standings());
         assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading], "they were left alone");
         assert!(world.servers[&2].core().pipeline().view().znode("/new2").is_some());
+    }
+}
+
+/// All members start together, and the history that began after a loss of disks has the later epoch.
+#[test]
+fn a_younger_history_does_not_replace_data_by_winning_an_election() {
+    let younger = HistoryId::beginning_at(1 << 41, 1);
+    for own in [HistoryId::UNKNOWN, HistoryId::beginning_at(1 << 40, 1)] {
+        let mut world = World::new();
+        let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+        let membership = member(&world.servers[&1]).configurations().active().clone();
+        for id in 1..=3 {
+            let empty = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
+            let (tree, epoch, history) =
+                if id == 1 { (tree_of_epoch(&options, 1), 1, own) } else { (empty, 2, younger) };
+            let epochs = Epochs { accepted: Epoch(epoch), current: Epoch(epoch), in_doubt: false, history };
+            let mut replica = replica_from(id, &membership, options.clone(), world.now(), (tree, epochs));
+            replica.handle(world.now(), Event::room(u64::MAX / 2, false));
+            world.servers.insert(id, replica);
+        }
+        world.run(10_000);
+        assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "{own:?}: {:?}", world.standings());
+        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
     }
 }

@@ -158,3 +158,21 @@ fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
     let kinds: Vec<_> = world.answers(2).into_iter().map(|(kind, _)| kind).collect();
     assert!(matches!(kinds[..], [ReplyKind::Answer(_), ReplyKind::Last(_)]), "{kinds:?}");
 }
+
+/// The shards of a leader without a lease answer nobody. Apache's leader keeps answering, so its clients keep their sessions.
+#[test]
+fn time_without_a_lease_does_not_count_against_sessions() {
+    let mut world = World::new();
+    world.run(2_000);
+    assert_eq!(world.standings()[2], Standing::Leading);
+    let session = world.open_session_for(3, 4_000);
+    let is_live = |world: &World| world.servers[&3].core().pipeline().sessions().is_live(session);
+    world.paused = BTreeSet::from([1, 2]);
+    world.run(8_500);
+    assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
+    world.paused.clear();
+    world.run(1_500);
+    assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to come back");
+    world.run(6_000);
+    assert!(!is_live(&world), "the session of a dead client still expires");
+}
