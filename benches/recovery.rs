@@ -73,7 +73,7 @@ fn fill(folder: &Path, znodes: usize, snapshot: bool) {
         append(&mut core, &mut builder);
     }
     if snapshot {
-        core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.cut(), Vec::new()))));
+        core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), Vec::new()))));
         settle(&mut core, &mut disk, |report| matches!(report, Report::SnapshotDone(_)));
     }
     core.handle(Command::Close);

@@ -334,7 +334,7 @@ fn snapshot_walk(criterion: &mut Criterion, n: usize) {
         let (tree, _) = tree.get_or_insert_with(|| parts::tree_of(n));
         let mut slice = Vec::with_capacity(SNAPSHOT_SLICE_LEN * 2);
         b.iter(|| {
-            let mut source = ImageSource::new(tree.cut(), Vec::new());
+            let mut source = ImageSource::new(tree.create_version(), Vec::new());
             let mut records = 0;
             loop {
                 slice.clear();

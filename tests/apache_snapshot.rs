@@ -29,7 +29,7 @@ fn apache_reads_what_we_write() {
 
     let scratch = tempfile::tempdir().expect("a folder");
     let mut ours = Vec::new();
-    while SnapWriter::new(tree.cut(), sessions.clone().into_iter().collect()).fill(&mut ours, usize::MAX) {}
+    while SnapWriter::new(tree.create_version(), sessions.clone().into_iter().collect()).fill(&mut ours, usize::MAX) {}
     assert_ne!(ours, body, "the order of the znodes is our own");
     let (written, text) = (scratch.path().join("body"), scratch.path().join("text"));
     fs::write(&written, &ours).expect("written");

@@ -149,7 +149,7 @@ impl<'a> Run<'a> {
     fn snapshot(&mut self) {
         if !self.failed && !self.core.is_snapshotting() {
             let sessions = self.sessions.iter().map(|(&id, &timeout_ms)| (id, timeout_ms)).collect();
-            self.core.handle(Command::Snapshot(Box::new(ImageSource::new(self.tree.cut(), sessions))));
+            self.core.handle(Command::Snapshot(Box::new(ImageSource::new(self.tree.create_version(), sessions))));
         }
     }
 

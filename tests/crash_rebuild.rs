@@ -161,7 +161,7 @@ impl Member {
 
     fn snapshot(&mut self) {
         if !self.failed {
-            let source = ImageSource::new(self.tree.cut(), vec![(SessionId(7), 4000)]);
+            let source = ImageSource::new(self.tree.create_version(), vec![(SessionId(7), 4000)]);
             self.handle(Command::Snapshot(Box::new(source)));
         }
     }
@@ -262,7 +262,7 @@ impl Member {
         }
         let base_digest = tree.view().digest();
         self.promise.histories.push((History { base: zxid, base_digest, records: Vec::new() }, zxid));
-        let source = Box::new(ImageSource::new(tree.cut(), vec![(SessionId(9), 5000)]));
+        let source = Box::new(ImageSource::new(tree.create_version(), vec![(SessionId(9), 5000)]));
         self.tree = tree;
         self.handle(Command::Install { source, log_id });
         self.settle();

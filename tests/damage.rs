@@ -98,14 +98,14 @@ impl Writer {
 
     /// Puts the tree that is here in the place of everything, as if a leader had sent it.
     fn install(&mut self, log_id: u64) {
-        let source = Box::new(ImageSource::new(self.tree.cut(), vec![(SessionId(1), 4000)]));
+        let source = Box::new(ImageSource::new(self.tree.create_version(), vec![(SessionId(1), 4000)]));
         self.core.handle(Command::Install { source, log_id });
         self.settle();
         assert_eq!(self.core.log_id(), log_id);
     }
 
     fn snapshot(&mut self) {
-        let source = ImageSource::new(self.tree.cut(), vec![(SessionId(1), 4000)]);
+        let source = ImageSource::new(self.tree.create_version(), vec![(SessionId(1), 4000)]);
         self.core.handle(Command::Snapshot(Box::new(source)));
         self.settle();
     }

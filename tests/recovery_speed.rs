@@ -83,7 +83,7 @@ fn a_million_znodes_come_back() {
     recover(&disk, 0, "from the log");
     recover(&disk, 1, "from the log");
     let start = Instant::now();
-    core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.cut(), Vec::new()))));
+    core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), Vec::new()))));
     settle(&mut core, &mut disk);
     println!("snapshot written and checked: {:?}", start.elapsed());
     let len = disk.files()[&snapshot_name(Zxid(ZNODES))].len();

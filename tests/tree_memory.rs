@@ -73,7 +73,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
         create(&mut tree, 2 + n, &path);
         payload += path.len() + 100;
         if n % BATCH == 0 {
-            versions.push_back(tree.cut());
+            versions.push_back(tree.create_version());
             if versions.len() > VERSIONS_ALIVE {
                 versions.pop_front();
             }

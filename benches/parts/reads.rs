@@ -38,7 +38,7 @@ impl Reads {
         }
         let (watches, options) = (WatchTable::new(3), auth::Options::default());
         // The tree's nodes live as long as a version of them does.
-        Self { version: tree.cut(), watches, options, frames, at: 0, out: Vec::with_capacity(OUT_LEN * 2) }
+        Self { version: tree.create_version(), watches, options, frames, at: 0, out: Vec::with_capacity(OUT_LEN * 2) }
     }
 
     /// Decodes the next request, looks up what it asks for and encodes the answer; the bytes of the answer.

@@ -143,7 +143,7 @@ impl Ensemble {
             // The leader's own disk is as fast as the followers'.
             if self.logged > durable {
                 durable = self.logged;
-                self.leader.durable(NOW, durable);
+                self.leader.durable(durable);
                 continue;
             }
             if idle {

@@ -297,7 +297,7 @@ impl Election {
 
     /// Records that the leader is established in `epoch`. The leader and its followers then all report the same epoch,
     /// so a server that joins later sees their quorum (`QuorumPeer.updateElectionVote`, ZOOKEEPER-1732).
-    pub fn established(&mut self, _now: Instant, epoch: Epoch) {
+    pub fn established(&mut self, epoch: Epoch) {
         if let Some(current) = &mut self.current {
             current.peer_epoch = i64::from(epoch.0);
         }

@@ -1,6 +1,6 @@
 //! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
-//! The leader's head includes uncommitted transactions. When its term ends, `stand_down` keeps them and `rewind` rolls
+//! The leader's head includes uncommitted transactions. When its term ends, `step_down` keeps them and `rewind` rolls
 //! them back. A rollback resets the tree to an earlier version, undoes session changes from their journal, and resets
 //! the zxid. No trace of these transactions then remains for the next term.
 //!
@@ -21,7 +21,7 @@ use crate::wire::txn::Txn;
 
 /// Session settings of an ensemble member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Ensemble {
+pub struct MemberOptions {
     /// This server's id. A session id contains the id of the server that created the session.
     pub server_id: ServerId,
     /// `localSessionsEnabled`.
@@ -35,7 +35,7 @@ const COUNTER_LAST: u32 = Zxid::COUNTER_MAX - 1;
 
 impl Pipeline {
     /// Switches to ensemble mode. The pipeline follows until it [leads](Self::begin_epoch).
-    pub fn join(&mut self, ensemble: Ensemble) {
+    pub fn join(&mut self, ensemble: MemberOptions) {
         self.ensemble = Some(ensemble);
         self.sessions.learn();
     }
@@ -47,7 +47,7 @@ impl Pipeline {
     }
 
     /// The settings passed to [`Self::join`]. `None` for a standalone server.
-    pub const fn ensemble(&self) -> Option<&Ensemble> {
+    pub const fn ensemble(&self) -> Option<&MemberOptions> {
         self.ensemble.as_ref()
     }
 
@@ -89,7 +89,7 @@ impl Pipeline {
     /// Steps down but keeps uncommitted transactions: they are in the log, and the next leader commits or truncates
     /// them. Discards the undo information, switches sessions to learner mode, and sets the zxid to that of the last
     /// transaction. Safe to call on a server that is not the leader.
-    pub fn stand_down(&mut self, mono: Instant) {
+    pub fn step_down(&mut self, mono: Instant) {
         let newest = self.tree.view().zxid();
         self.end_term(newest, mono);
     }

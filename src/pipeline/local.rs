@@ -7,7 +7,7 @@
 //! A local session exists on one server only, and no transaction creates or closes it. To create an ephemeral it is
 //! upgraded to a global session, if upgrades are enabled. Its createSession is then logged before the request.
 
-use super::{Created, Done, Ensemble, Pipeline, Reopened, Request, Sink, prep};
+use super::{Created, Done, MemberOptions, Pipeline, Reopened, Request, Sink, prep};
 use crate::ids::SessionId;
 use crate::session::{Owner, SessionError};
 use crate::time::{Instant, WallTime};
@@ -193,7 +193,7 @@ impl Pipeline {
         };
         match (creates_ephemeral, self.ensemble) {
             (false, _) => Upgrade::NotNeeded,
-            (true, Some(Ensemble { local_sessions_upgrading: true, .. })) => Upgrade::Needed,
+            (true, Some(MemberOptions { local_sessions_upgrading: true, .. })) => Upgrade::Needed,
             (true, _) => Upgrade::Refused(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION),
         }
     }

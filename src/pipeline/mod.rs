@@ -52,7 +52,7 @@ use std::sync::Arc;
 pub use self::ending::begins_end;
 pub use self::event::{Hearers, fire, may_hear};
 pub use self::follow::{Answered, Awaiting, DigestMismatch, FollowError, Followed, answer_of};
-pub use self::lead::Ensemble;
+pub use self::lead::MemberOptions;
 use self::local::Awaited;
 pub use self::local::{LearnerReopened, ReadOnlyReopened, Route, Upgrade};
 use self::password::KeyOptions;
@@ -233,7 +233,7 @@ pub struct Pipeline {
     exceeded: Vec<Exceeded>,
     quota_errors: Namespaces<u64>,
     /// `None` for a standalone server.
-    ensemble: Option<Ensemble>,
+    ensemble: Option<MemberOptions>,
     /// Sessions of this server only.
     local: Sessions,
     /// Sessions of local clients whose createSession is pending on this server. Bounded by the number of clients.
@@ -311,8 +311,8 @@ impl Pipeline {
     }
 
     /// Ends a batch and returns an immutable version of the newest state for the shards.
-    pub fn cut(&mut self) -> Version {
-        self.tree.cut()
+    pub fn create_version(&mut self) -> Version {
+        self.tree.create_version()
     }
 
     /// The sessions.

@@ -334,7 +334,7 @@ impl DurableTree {
         if !self.core.is_snapshotting() && self.failed.is_none() {
             self.since_snapshot = 0;
             let sessions = self.sessions.iter().map(|(&session, &timeout_ms)| (session, timeout_ms)).collect();
-            let source = ImageSource::new(self.tree.cut(), sessions);
+            let source = ImageSource::new(self.tree.create_version(), sessions);
             self.core.handle(Command::Snapshot(Box::new(source)));
         }
     }

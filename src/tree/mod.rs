@@ -1,7 +1,7 @@
 //! The in-memory tree of znodes.
 //!
 //! [`Tree`] is the single writer. [`Tree::apply`] corresponds to Apache's `DataTree.processTxn`, but reports
-//! [`Change`]s instead of firing watches. [`Tree::cut`] ends a batch and returns an immutable [`Version`], which any
+//! [`Change`]s instead of firing watches. [`Tree::create_version`] ends a batch and returns an immutable [`Version`], which any
 //! thread can read for any length of time while the writer continues. A [`View`] gives read access to either.
 //!
 //! All znodes are in one persistent map from path to znode ([`map`]). A version is just a few roots, so it is cheap to

@@ -207,7 +207,7 @@ impl Tree {
     ///
     /// Also frees unused nodes, with a budget larger than the number this batch retired. The budget is limited because
     /// freeing everything that a snapshot retained would pause for a time proportional to its size.
-    pub fn cut(&mut self) -> Version {
+    pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
         let retired = self.heap.stats().retired_nodes.saturating_sub(self.retired_before);
@@ -217,7 +217,7 @@ impl Tree {
     }
 
     /// Frees unused nodes, examining at most `nodes_max`. Returns true if no work remains. Meant for idle time: under
-    /// load, [`Tree::cut`] keeps up by itself.
+    /// load, [`Tree::create_version`] keeps up by itself.
     pub fn reclaim(&mut self, nodes_max: usize) -> bool {
         let is_all = self.heap.reclaim_some(nodes_max);
         self.retired_before = self.heap.stats().retired_nodes;

@@ -274,7 +274,7 @@ impl World {
                 self.kept = (epoch, Zxid::new(epoch, 1));
                 self.note(u64::from(epoch.0) << 20);
             }
-            let (epoch, zxid, now) = (self.servers[leader].epoch, self.servers[leader].zxid, self.instant());
+            let (epoch, zxid) = (self.servers[leader].epoch, self.servers[leader].zxid);
             let term = self.servers[leader].term;
             for id in set {
                 let follower = &mut self.servers[id.0 as usize - 1];
@@ -282,7 +282,7 @@ impl World {
                     follower.established = true;
                     follower.joined = term;
                     (follower.epoch, follower.zxid) = (epoch, zxid);
-                    follower.election.established(now, epoch);
+                    follower.election.established(epoch);
                 }
             }
         }

@@ -461,11 +461,11 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
 #[test]
 fn the_established_epoch_is_reported_1732() {
     let mut election = looking(3);
-    election.established(at(0), Epoch(2));
+    election.established(Epoch(2));
     election.handle(at(1), ServerId(1), &says(Looking, 3, 5, 1));
     election.tick(at(201));
     assert_eq!(election.vote().peer_epoch, 1);
-    election.established(at(300), Epoch(2));
+    election.established(Epoch(2));
     assert_eq!(election.vote().peer_epoch, 2);
     actions(&mut election);
     election.handle(at(400), ServerId(2), &says(Looking, 2, 5, 3));
@@ -686,7 +686,7 @@ fn who_is_designated_is_followed_without_an_election_and_may_fail() {
         let outcome = outcome.expect("it is decided");
         assert_eq!((outcome.leader, outcome.role, outcome.vote.zxid), (ServerId(leader), role, Zxid::new(Epoch(1), 9)));
         // Who looks is told so, and what is told agrees with what the leader's other servers tell of its epoch.
-        election.established(at(0), Epoch(2));
+        election.established(Epoch(2));
         let other = if my_id == 1 { 2 } else { 1 };
         election.handle(at(0), ServerId(other), &says(Looking, other, 5, 1));
         assert_eq!(sent(&mut election), [(other, role, leader, 1)]);

@@ -17,8 +17,8 @@ fn follower(options: &Options) -> Pipeline {
     pipeline
 }
 
-fn member() -> Option<Ensemble> {
-    Some(Ensemble { server_id: ServerId(2), ..Ensemble::default() })
+fn member() -> Option<MemberOptions> {
+    Some(MemberOptions { server_id: ServerId(2), ..MemberOptions::default() })
 }
 
 fn sessions_of(pipeline: &Pipeline) -> Vec<(SessionId, i32)> {
@@ -330,7 +330,7 @@ fn without_digests_none_is_compared() {
     let tree = tree::Options { owners: options.owners(), digest_enabled: false, ..tree::Options::default() };
     let sessions = Sessions::new(2000, SessionId(1));
     let mut pipeline = Pipeline::new(options, Tree::new(tree), sessions, Zxid::ZERO);
-    pipeline.join(Ensemble::default());
+    pipeline.join(MemberOptions::default());
     let mut bench = Bench::new();
     pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
     assert!(pipeline.follow(MONO, &bench.create("/a", 0).log, &mut Vec::new()).expect("a record").digest_ok);

@@ -49,9 +49,9 @@ fn sorted(record: &[u8]) -> Vec<u8> {
 fn what_apache_logs_and_answers() {
     let mut leader = pipeline();
     // A member of an ensemble writes what servers as old as this one can read (ZOOKEEPER-4026).
-    leader.ensemble = Some(Ensemble::default());
+    leader.ensemble = Some(MemberOptions::default());
     let mut follower = pipeline();
-    follower.join(Ensemble::default());
+    follower.join(MemberOptions::default());
     let mut opened = Vec::new();
     let mut seen = BTreeMap::new();
     for step in steps() {

@@ -10,7 +10,7 @@ const LINK: Owner = Owner::learner(3);
 
 fn led(options: Options) -> Bench {
     let mut bench = Bench::with(options);
-    bench.pipeline.join(Ensemble { server_id: ServerId(1), ..Ensemble::default() });
+    bench.pipeline.join(MemberOptions { server_id: ServerId(1), ..MemberOptions::default() });
     bench.pipeline.begin_epoch(Epoch(1), MONO);
     bench
 }
@@ -56,7 +56,7 @@ fn an_epoch_begins_with_its_first_counter() {
     let mut bench = led(Options::default());
     assert_eq!(bench.pipeline.zxid(), Zxid::new(Epoch(1), 0));
     assert_eq!(bench.create("/a", 0).done.zxid, Zxid::new(Epoch(1), 1));
-    let version = bench.pipeline.cut();
+    let version = bench.pipeline.create_version();
     bench.pipeline.committed(version.zxid());
     bench.pipeline.rewind(&version, MONO);
     bench.pipeline.begin_epoch(Epoch(7), MONO);
@@ -176,7 +176,7 @@ fn whatever_a_learner_forwards_its_client_gets_a_transaction() {
 fn a_new_leader_gives_every_session_its_whole_timeout() {
     let mut bench = Bench::new();
     let session = bench.session;
-    bench.pipeline.join(Ensemble::default());
+    bench.pipeline.join(MemberOptions::default());
     let far = Instant(3_600_000_000);
     assert_eq!(bench.pipeline.sessions_mut().expire(far), []);
     bench.pipeline.begin_epoch(Epoch(1), far);
@@ -193,7 +193,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     assert_eq!(touch(&mut bench, session, 33_000), Err(SessionError::Closing));
     assert_eq!(bench.pipeline.revalidate(at_ms(33_000), session, 20_000, LINK), Err(SessionError::Closing));
     // It loses its office before the end is committed: then the session goes on.
-    let version = bench.pipeline.cut();
+    let version = bench.pipeline.create_version();
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
     assert!(bench.pipeline.close_session(NOW, session, 0, &mut sink).logged);
@@ -222,7 +222,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
     bench.authenticate("bob:secret");
     // Follows what is committed, and in the end what was kept.
     let mut follower = Bench::with(bench.pipeline.options().clone()).pipeline;
-    follower.join(Ensemble::default());
+    follower.join(MemberOptions::default());
     let (mut epoch, mut rewinds, mut undone) = (1, 0, 0);
     let mut open = vec![(bench.session, ONE)];
     let mut next_owner = 2;
@@ -249,7 +249,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
             open.retain(|(id, _)| *id != session);
         }
         if dice.roll(15) == 0 {
-            let version = bench.pipeline.cut();
+            let version = bench.pipeline.create_version();
             cuts.push_back(Checkpoint { version, sessions: sessions_of(&bench.pipeline), records: records.len() });
         }
         if cuts.len() > 6 {
@@ -311,7 +311,7 @@ fn who_loses_the_office_takes_back_what_was_not_committed() {
 fn a_session_created_again_has_its_old_timeout_back() {
     let mut bench = led(Options::default());
     let session = bench.session;
-    let version = bench.pipeline.cut();
+    let version = bench.pipeline.create_version();
     let (done, _) = forward(&mut bench, session, 0, OpCode::CREATE_SESSION, &33_000_i32.to_be_bytes());
     assert!(done.logged);
     assert_eq!(sessions_of(&bench.pipeline), [(session, 33_000)]);
@@ -328,14 +328,14 @@ fn who_stands_down_keeps_what_is_in_the_log() {
     let other = bench.open(TWO);
     bench.send_bytes(OpCode::CLOSE_SESSION, &[]);
     let last = bench.pipeline.zxid();
-    bench.pipeline.stand_down(MONO);
+    bench.pipeline.step_down(MONO);
     assert!(!bench.pipeline.is_leading() && !bench.exists("/a"));
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
     assert_eq!(bench.pipeline.sessions().owner(other), None);
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
     // An epoch without a transaction leaves no trace in the zxid: the next leader's may be of an older one.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
-    bench.pipeline.stand_down(MONO);
+    bench.pipeline.step_down(MONO);
     assert_eq!(bench.pipeline.zxid(), last);
 }
 
@@ -343,7 +343,7 @@ fn who_stands_down_keeps_what_is_in_the_log() {
 #[should_panic(expected = "are forgotten")]
 fn sessions_before_a_commit_are_not_known() {
     let mut bench = led(Options::default());
-    let version = bench.pipeline.cut();
+    let version = bench.pipeline.create_version();
     bench.open(TWO);
     bench.pipeline.committed(bench.pipeline.zxid());
     let _ = bench.pipeline.sessions_at(version.zxid());
@@ -408,7 +408,7 @@ fn closing_many_ephemerals_is_foretold() {
     let request = Request { session, xid: Xid(1), op: OpCode::CLOSE_SESSION, body: &[], identities: &[], owner: ONE };
     let bound = bench.pipeline.record_len_bound(&request);
     assert_eq!(bound, bench.pipeline.close_len_bound(session));
-    let version = bench.pipeline.cut();
+    let version = bench.pipeline.create_version();
     let log = bench.send_bytes(OpCode::CLOSE_SESSION, &[]).log;
     assert_eq!(log.len(), bound);
     bench.pipeline.rewind(&version, MONO);

@@ -5,10 +5,11 @@ use super::*;
 use crate::session::password;
 
 const MONO: Instant = Instant(0);
-const LEARNERS: Ensemble = Ensemble { server_id: ServerId(1), local_sessions: true, local_sessions_upgrading: true };
+const LEARNERS: MemberOptions =
+    MemberOptions { server_id: ServerId(1), local_sessions: true, local_sessions_upgrading: true };
 
 /// A server with local sessions, and a client that has one.
-fn local(ensemble: Ensemble, leads: bool) -> Bench {
+fn local(ensemble: MemberOptions, leads: bool) -> Bench {
     let mut bench = Bench::new();
     bench.pipeline.join(ensemble);
     if leads {
@@ -97,7 +98,7 @@ fn a_leader_upgrades_before_the_request() {
 fn an_upgrade_that_is_taken_back_leaves_a_local_session() {
     let mut bench = local(LEARNERS, true);
     let session = bench.session;
-    let version = bench.pipeline.cut();
+    let version = bench.pipeline.create_version();
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
     bench.pipeline.upgrade(NOW, MONO, session, &mut sink);
@@ -111,7 +112,7 @@ fn an_upgrade_that_is_taken_back_leaves_a_local_session() {
 
 #[test]
 fn ephemeral_on_local_session() {
-    let ensemble = Ensemble { local_sessions_upgrading: false, ..LEARNERS };
+    let ensemble = MemberOptions { local_sessions_upgrading: false, ..LEARNERS };
     let mut bench = local(ensemble, true);
     let err = ErrorCode::EPHEMERAL_ON_LOCAL_SESSION;
     let body = body_of(OpCode::CREATE, "/e", 1);
@@ -221,7 +222,7 @@ fn what_a_learner_answers_itself() {
 #[test]
 fn a_learners_client_gets_its_session_from_the_leader() {
     let mut bench = Bench::new();
-    bench.pipeline.join(Ensemble::default());
+    bench.pipeline.join(MemberOptions::default());
     assert!(!bench.pipeline.creates_local_sessions());
     let (session, timeout_ms) = bench.pipeline.ask_session(1, TWO);
     assert_eq!((timeout_ms, session.0 >> 56), (4000, 1));
@@ -262,7 +263,7 @@ fn a_learner_asks_the_leader_for_sessions_that_come_back() {
 fn read_only_request_processor() {
     let mut bench = Bench::new();
     let global = bench.session;
-    bench.pipeline.join(Ensemble { server_id: ServerId(1), ..Ensemble::default() });
+    bench.pipeline.join(MemberOptions { server_id: ServerId(1), ..MemberOptions::default() });
     let created = bench.pipeline.create_local_session(MONO, 10_000, ONE);
     bench.session = created.session;
     let mut ask = |session, op| {

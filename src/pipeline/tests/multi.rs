@@ -120,7 +120,7 @@ fn zookeeper_4026_old_followers_know_no_create2_in_a_multi_but_clients_get_its_s
         assert_eq!(subs[1].op, OpCode::CREATE_CONTAINER);
         (subs[0].op, in_answer)
     };
-    assert_eq!(subs_of(Some(Ensemble::default())), (OpCode::CREATE, OpCode::CREATE2));
+    assert_eq!(subs_of(Some(MemberOptions::default())), (OpCode::CREATE, OpCode::CREATE2));
     assert_eq!(subs_of(None), (OpCode::CREATE2, OpCode::CREATE2));
 }
 

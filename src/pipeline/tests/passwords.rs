@@ -19,7 +19,7 @@ fn keyed() -> Bench {
 fn member(server: i64, secret: Secret) -> Bench {
     let mut bench = Bench::new();
     bench.pipeline.use_session_keys(secret);
-    bench.pipeline.join(Ensemble { server_id: ServerId(server), ..Ensemble::default() });
+    bench.pipeline.join(MemberOptions { server_id: ServerId(server), ..MemberOptions::default() });
     bench
 }
 
@@ -127,7 +127,7 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
 #[test]
 fn what_was_not_committed_of_the_key_is_taken_back() {
     let mut leader = leader();
-    let before = leader.pipeline.cut();
+    let before = leader.pipeline.create_version();
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
     assert_eq!(leader.pipeline.key_use(), KeyUse::InUse);
     leader.pipeline.rewind(&before, MONO);
@@ -154,7 +154,7 @@ fn a_snapshot_keeps_the_key() {
     let mut bench = keyed();
     let Created { session, password, .. } = create(&mut bench).0;
     let mut loader = tree::Loader::new(tree::Options::default());
-    let version = bench.pipeline.cut();
+    let version = bench.pipeline.create_version();
     let lists = version.saved_acls();
     assert_eq!(lists.len(), version.acls().count() + 1);
     let mut part = loader.part();

@@ -206,7 +206,7 @@ fn run(seed: u64, steps: usize) -> (usize, usize) {
             last = replay_record(&mut replica, &mut sessions, &log, last);
         }
         if step % 50 == 0 {
-            versions.push((bench.pipeline.cut(), bench.pipeline.view().digest()));
+            versions.push((bench.pipeline.create_version(), bench.pipeline.view().digest()));
             for path in bench.pipeline.container_candidates(WallTime(NOW.0 + 500)) {
                 let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
                 let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };

@@ -14,7 +14,7 @@ fn enabled() -> Options {
 /// A leader whose client is a super user.
 fn led(options: Options) -> Bench {
     let mut bench = Bench::with(options);
-    bench.pipeline.join(Ensemble { server_id: ServerId(1), ..Ensemble::default() });
+    bench.pipeline.join(MemberOptions { server_id: ServerId(1), ..MemberOptions::default() });
     bench.pipeline.set_config(NOW, MEMBERS, 0x1_0000_0000, &mut Vec::new());
     bench.pipeline.begin_epoch(Epoch(1), Instant(0));
     bench.identities.push(Id::new("super", ""));
@@ -59,7 +59,7 @@ fn it_becomes_a_transaction_whose_zxid_is_the_version() {
     // Nothing of it counts in the digest, and a follower makes the same answer of it.
     assert_eq!(record.digest.map(|digest| digest.tree), Some(bench.pipeline.view().digest()));
     let mut follower = Bench::with(enabled());
-    follower.pipeline.join(Ensemble { server_id: ServerId(2), ..Ensemble::default() });
+    follower.pipeline.join(MemberOptions { server_id: ServerId(2), ..MemberOptions::default() });
     follower.pipeline.set_config(NOW, MEMBERS, 0x1_0000_0000, &mut Vec::new());
     let followed = follower.pipeline.follow(Instant(0), &outcome.log, &mut Vec::new()).expect("a record");
     let awaiting = Awaiting { session: bench.session, xid: Xid(bench.xid), refused: None, create2s: Vec::new() };

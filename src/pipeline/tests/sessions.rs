@@ -179,11 +179,11 @@ fn a_leader_that_loses_its_office_takes_back_what_was_not_committed_of_a_long_en
         let mut bench = Bench::with(Options { ending_step: 1, ..Options::default() });
         bench.create("/a", 1);
         bench.create("/b", 1);
-        bench.pipeline.join(Ensemble::default());
+        bench.pipeline.join(MemberOptions::default());
         bench.pipeline.begin_epoch(Epoch(1), Instant(0));
-        let before = bench.pipeline.cut();
+        let before = bench.pipeline.create_version();
         continue_end(&mut bench);
-        let begun = bench.pipeline.cut();
+        let begun = bench.pipeline.create_version();
         continue_end(&mut bench);
         bench.pipeline.rewind(if has_begun { &begun } else { &before }, Instant(0));
         assert_eq!(bench.pipeline.sessions().is_live(bench.session), !has_begun);

@@ -55,7 +55,7 @@ pub(crate) struct Launch {
 impl Core {
     pub(crate) fn new(options: &Options, mut pipeline: Pipeline, now: Now) -> Self {
         assert!(options.shards > 0 && options.shards <= 256, "a server has 1 to 256 shards, not {}", options.shards);
-        let version = pipeline.cut();
+        let version = pipeline.create_version();
         Self {
             shards: options.shards,
             now,
@@ -201,7 +201,7 @@ impl Core {
     /// The version that ends the open segment. A segment without transactions shares the version before it.
     fn cut_segment_version(&mut self) -> Version {
         if self.open.segment_has_transactions() {
-            return self.pipeline.cut();
+            return self.pipeline.create_version();
         }
         self.open.newest_version().unwrap_or_else(|| self.queue.newest_version()).clone()
     }
@@ -306,7 +306,7 @@ impl Core {
 
     /// Makes the newest state the one served to clients and learners.
     pub(crate) fn publish_head(&mut self) {
-        self.queue.set_published(self.pipeline.cut());
+        self.queue.set_published(self.pipeline.create_version());
     }
 
     /// Whether no batch is open or in flight.
@@ -347,7 +347,7 @@ impl Core {
         self.drop_batches();
         // Applied records stay, because the log has them. If the next leader lacks them, they are removed from both log
         // and tree.
-        let head = self.pipeline.cut();
+        let head = self.pipeline.create_version();
         self.pipeline.committed(head.zxid());
         self.pipeline.rewind(&head, self.now.instant);
     }

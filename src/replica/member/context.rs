@@ -77,7 +77,7 @@ impl Context<'_> {
 
     /// Records that this member starts serving clients under the leader of `epoch`.
     pub(super) fn note_serving(&mut self, epoch: Epoch) {
-        self.election.established(self.now(), epoch);
+        self.election.established(epoch);
         self.stats.begin_epoch(epoch);
         self.backoff.reset();
         self.full_disk.note_serving();

@@ -40,7 +40,7 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);
-    let received = cx.core.pipeline_mut().cut();
+    let received = cx.core.pipeline_mut().create_version();
     reconfiguring::reconcile_with_data(cx, source);
     cx.core.restart_log_at(zxid);
     received

@@ -53,7 +53,7 @@ impl Member {
     pub(crate) fn join(core: &mut Core, options: EnsembleOptions, seed: u64, epochs: Epochs, history: History) -> Self {
         assert_eq!(history.last_processed(), core.log_end(), "the history ends where the tree does");
         let now = core.now().instant;
-        core.pipeline_mut().join(pipeline::Ensemble {
+        core.pipeline_mut().join(pipeline::MemberOptions {
             server_id: options.my_id,
             local_sessions: options.local_sessions,
             local_sessions_upgrading: options.local_session_upgrading,

@@ -153,7 +153,7 @@ mod tests {
         let listener = Listener::bind("127.0.0.1:0".parse().expect("an address"), 16).expect("a free port");
         let clients = HELD.map(|_| std::net::TcpStream::connect(listener.local_addr()).expect("connects"));
         let shard = spawn("shard", None, executor::Options::default(), move || async move {
-            let version = Tree::new(tree::Options::default()).cut();
+            let version = Tree::new(tree::Options::default()).create_version();
             let mut state = State::new(Standing::Following, version, inbox::channel(1).0, &options);
             for len in HELD {
                 let stream = Rc::new(Stream::adopt(listener.accept().await.expect("a connection")));

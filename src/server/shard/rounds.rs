@@ -190,7 +190,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let options = Options::in_folder(folder.path()).shard;
         let executor = spawn("shard", None, executor::Options::default(), move || async move {
-            let version = Tree::new(tree::Options::default()).cut();
+            let version = Tree::new(tree::Options::default()).create_version();
             let shared = SharedCounts::new(1, &version);
             let state = State::new(Standing::Standalone, version, inbox::channel(1).0, &options);
             let shard = Rc::new(Shard {

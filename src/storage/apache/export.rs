@@ -104,7 +104,7 @@ pub fn export(
         Some(zxid) => recovery::load(disk, zxid, how, progress)?,
         None => (Tree::new(how.tree), Default::default()),
     };
-    let version = tree.cut();
+    let version = tree.create_version();
     let base = version.zxid();
     let name = format!("snapshot.{:x}", base.0);
     let failed = |file: &str| {

@@ -53,7 +53,7 @@ pub fn install(
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();
     let mut core = LogCore::open(disk, options, log, log_ids[0])?;
-    let source = Box::new(ImageSource::new(tree.cut(), sessions.into_iter().collect()));
+    let source = Box::new(ImageSource::new(tree.create_version(), sessions.into_iter().collect()));
     drop(tree);
     core.handle(Command::Install { source, log_id: log_ids[1] });
     work(&mut core, disk, progress, |report| match report {

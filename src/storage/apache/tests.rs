@@ -95,7 +95,7 @@ fn a_znode_may_have_other_data_in_the_stream() {
     let (mut tree, _) = read(BODY, ZXID).expect("Apache wrote it");
     let path = "/zookeeper/config";
     let own = tree.view().znode(path).expect("each server has it").data().map(<[u8]>::to_vec);
-    let mut writer = SnapWriter::new(tree.cut(), Vec::new()).replacing(path, b"newer".to_vec());
+    let mut writer = SnapWriter::new(tree.create_version(), Vec::new()).replacing(path, b"newer".to_vec());
     let mut stream = Vec::new();
     while writer.fill(&mut stream, usize::MAX) {}
     let (other, _) = read(&stream, ZXID).expect("a whole stream");
@@ -107,7 +107,7 @@ fn a_znode_may_have_other_data_in_the_stream() {
 #[test]
 fn what_apache_wrote_is_read_with_its_digest() {
     let (mut tree, sessions) = read(BODY, ZXID).expect("Apache wrote it");
-    let version = tree.cut();
+    let version = tree.create_version();
     assert_eq!(version.zxid(), ZXID);
     assert_eq!(text(&version, &sessions), TEXT);
 }
@@ -131,21 +131,21 @@ fn bytes_come_in_pieces_of_any_length_and_what_follows_is_left() {
         assert_eq!(used, BODY.len(), "in pieces of {piece}");
         assert_eq!(reader.push(b"more"), Ok(Pushed::Complete { used: 0 }));
         let (mut tree, sessions) = reader.finish().expect("it is complete");
-        assert_eq!(text(&tree.cut(), &sessions), TEXT, "in pieces of {piece}");
+        assert_eq!(text(&tree.create_version(), &sessions), TEXT, "in pieces of {piece}");
     }
 }
 
 #[test]
 fn what_is_written_in_slices_of_any_length_is_the_same_and_is_read_back() {
     let (mut tree, sessions) = read(BODY, ZXID).expect("Apache wrote it");
-    let version = tree.cut();
+    let version = tree.create_version();
     let whole = write_all(version.clone(), &sessions, usize::MAX);
     assert_eq!(whole.len(), BODY.len(), "the same in another order");
     for budget in [1, 100, 4096] {
         assert!(write_all(version.clone(), &sessions, budget) == whole, "in slices of {budget}");
     }
     let (mut again, sessions) = read(&whole, ZXID).expect("we wrote it");
-    assert_eq!(text(&again.cut(), &sessions), TEXT);
+    assert_eq!(text(&again.create_version(), &sessions), TEXT);
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
     let znode = body.windows(6).position(|window| window == b"/empty").expect("it is there");
     body[znode + 6 + 4..znode + 6 + 12].copy_from_slice(&77_i64.to_be_bytes());
     let (mut closed, _) = read(&body, ZXID).expect("a tree all the same");
-    let version = closed.cut();
+    let version = closed.create_version();
     let list = &version.acl(version.znode("/empty").expect("it is there").acl_id()).list;
     assert_eq!(list.iter().map(|acl| acl.perms).collect::<Vec<_>>(), [Perms(0)]);
     let zxid = ZXID.next();
@@ -256,9 +256,9 @@ fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
         tree.apply(&header, &txn, &mut Vec::new());
     }
     assert_eq!(closed.view().digest(), exact.view().digest());
-    let version = closed.cut();
+    let version = closed.create_version();
     assert!(version.acl(version.znode("/empty").expect("it is there").acl_id()).list == AclList::READ_ONLY);
-    drop(tree.cut());
+    drop(tree.create_version());
 }
 
 /// Parents come before their children however wide and deep the tree is, and a slice ends anywhere among them.
@@ -287,8 +287,8 @@ fn a_wide_and_deep_tree_goes_through() {
         create(&mut tree, &path, 2001);
     }
     let sessions = BTreeMap::from([(SessionId(1), 1)]);
-    let version = tree.cut();
+    let version = tree.create_version();
     let body = write_all(version.clone(), &sessions, 777);
     let (mut again, _) = read(&body, version.zxid()).expect("we wrote it");
-    assert_eq!(text(&again.cut(), &sessions), text(&version, &sessions));
+    assert_eq!(text(&again.create_version(), &sessions), text(&version, &sessions));
 }

@@ -91,7 +91,7 @@ fn every_kind_of_znode_comes_back_from_a_snapshot_and_from_the_log() {
         core.handle(Command::Append(builder.finish().expect("some records")));
         if round == 1 {
             let sessions = sessions.iter().map(|(&session, &timeout_ms)| (session, timeout_ms)).collect();
-            core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.cut(), sessions))));
+            core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), sessions))));
         }
         settle(&mut core, &mut disk);
     }
@@ -177,7 +177,7 @@ fn snapshots_of_a_replaced_log_are_void() {
         builder.push(zxid, &record);
         core.handle(Command::Append(builder.finish().expect("a record")));
         settle(&mut core, &mut old);
-        core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.cut(), Vec::new()))));
+        core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), Vec::new()))));
         settle(&mut core, &mut old);
     }
     assert_eq!(core.snapshots(), [Zxid(1), Zxid(2), Zxid(3)]);
@@ -191,7 +191,7 @@ fn snapshots_of_a_replaced_log_are_void() {
         let mut core = LogCore::open(&mut disk, how.clone(), &log, 9).expect("no fault");
         settle(&mut core, &mut disk);
         disk.cut_power_after(disk.operations() + operations);
-        let source = Box::new(ImageSource::new(others.cut(), Vec::new()));
+        let source = Box::new(ImageSource::new(others.create_version(), Vec::new()));
         core.handle(Command::Install { source, log_id: 10 });
         settle(&mut core, &mut disk);
         for seed in 0..20 {
@@ -240,7 +240,7 @@ fn damaged_snapshots_do_not_count_and_go_when_enough_good_ones_are_there() {
         let mut builder = BatchBuilder::new();
         builder.push(zxid, &record);
         core.handle(Command::Append(builder.finish().expect("a record")));
-        core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.cut(), Vec::new()))));
+        core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), Vec::new()))));
         settle(&mut core, disk);
         let damaged = disk.files().into_keys().filter(|name| name.ends_with(".damaged")).count();
         (core.snapshots().to_vec(), damaged)

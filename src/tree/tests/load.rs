@@ -106,7 +106,7 @@ fn in_parts_it_is_the_same_tree() {
 
             // It goes on, and back, as any tree.
             let before = (loaded.view().digest(), loaded.view().node_count());
-            let version = loaded.cut();
+            let version = loaded.create_version();
             let mut changes = Vec::new();
             for (number, path) in paths.iter().enumerate().filter(|(_, path)| path.starts_with("/family")) {
                 let txn = match number % 3 {

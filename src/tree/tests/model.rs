@@ -330,7 +330,12 @@ fn run(seed: u64, steps: u64) -> u64 {
             model.compare(tree.view());
         }
         if random.below(6) == 0 {
-            held.push(Held { version: tree.cut(), model: model.clone(), cut_at: step, is_left_behind: false });
+            held.push(Held {
+                version: tree.create_version(),
+                model: model.clone(),
+                cut_at: step,
+                is_left_behind: false,
+            });
             if held.len() > 6 {
                 held.swap_remove(random.below(held.len() as u64) as usize).check();
             }

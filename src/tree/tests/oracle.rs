@@ -49,7 +49,7 @@ fn each_digest_is_apaches() {
         assert_eq!(tree.view().zxid(), record.header.zxid);
         if n % 16 == 0 {
             check(tree.view());
-            held.push((tree.cut(), tree.view().digest()));
+            held.push((tree.create_version(), tree.view().digest()));
         }
     }
     for (version, digest) in held {
@@ -176,7 +176,7 @@ fn spoilt_transactions_spoil_nothing() {
             tree.apply(&record.header, &record.txn, &mut Vec::new());
             if n % 100 == 0 {
                 check(tree.view());
-                held = Some(tree.cut());
+                held = Some(tree.create_version());
             }
         }
         check(tree.view());

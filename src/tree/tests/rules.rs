@@ -347,7 +347,7 @@ fn what_is_below_a_quota_is_counted_once() {
     assert_eq!(recounted(&mut world, "/a"), "count=1005,bytes=2998");
     assert_eq!(recounted(&mut world, "/a/b"), "count=1002,bytes=2997");
     assert_eq!(recounted(&mut world, "/a/b/c"), "count=1000,bytes=2995");
-    let version = world.tree.cut();
+    let version = world.tree.create_version();
     world.create("/a/b/c/8", "123456");
     assert_eq!(recounted(&mut world, "/a/b/c"), "count=1001,bytes=3001");
     world.tree.rewind(&version);
@@ -406,12 +406,12 @@ fn a_version_stays_and_a_rewind_leads_back_to_it() {
     world.create("/a", "one");
     world.create("/zookeeper/quota/a", "");
     world.create("/zookeeper/quota/a/zookeeper_limits", "");
-    let version = world.tree.cut();
+    let version = world.tree.create_version();
     world.set("/a", "two", 1);
     world.create_kind("/e", "", CreateKind::Ephemeral);
     world.apply(OpCode::SET_ACL, &Txn::SetAcl { path: "/a".into(), acl: AclList::READ_ONLY, version: 4 });
     world.delete("/zookeeper/quota/a/zookeeper_limits");
-    let newer = world.tree.cut();
+    let newer = world.tree.create_version();
     world.delete("/e");
     check(&version);
     check(&newer);
@@ -438,19 +438,19 @@ fn what_a_snapshot_kept_is_freed_bit_by_bit() {
         let txn = create(&path, b"", CreateKind::Persistent, -1);
         world.tree.apply(&header(OpCode::CREATE, n + 1), &txn, &mut world.changes);
     }
-    let snapshot = world.tree.cut();
+    let snapshot = world.tree.create_version();
     for n in 0..3000 {
         let txn = Txn::Delete { path: format!("/n{n}").into() };
         world.tree.apply(&header(OpCode::DELETE, 3001 + n), &txn, &mut world.changes);
     }
-    drop(world.tree.cut());
+    drop(world.tree.create_version());
     let kept = world.tree.heap_stats().retired_nodes;
     assert!(kept > 6000, "each of 3000 znodes is a node of the map, and one of its parent's children: {kept}");
     check(&snapshot);
     drop(snapshot);
     let mut cuts = 0;
     while world.tree.heap_stats().retired_nodes > 0 {
-        drop(world.tree.cut());
+        drop(world.tree.create_version());
         cuts += 1;
         assert!(cuts < 100, "never done: {:?}", world.tree.heap_stats());
     }
@@ -480,7 +480,7 @@ fn a_walk_pauses_and_goes_on() {
     for n in 0..100 {
         world.create(&format!("/n{n}"), "");
     }
-    let version = world.tree.cut();
+    let version = world.tree.create_version();
     let there: BTreeSet<_> = version.iter().map(|znode| znode.path().to_string()).collect();
     let mut walk = Walk::new(version);
     let mut seen = BTreeSet::new();
@@ -513,7 +513,7 @@ fn a_descent_shows_parents_first_while_the_tree_changes() {
         paths.push(format!("{parent}/n{n}"));
         world.create(&paths[n], "");
     }
-    let version = world.tree.cut();
+    let version = world.tree.create_version();
     let there: BTreeSet<_> = version.iter().map(|znode| znode.path().to_string()).collect();
     let mut descent = Descent::new(version);
     let mut seen = BTreeSet::new();
@@ -531,7 +531,7 @@ fn a_descent_shows_parents_first_while_the_tree_changes() {
             room > 0
         });
         paths.iter().skip(seen.len()).step_by(30).for_each(|path| drop(world.set(path, "later", 1)));
-        world.tree.cut();
+        world.tree.create_version();
     }
     assert_eq!(seen, there);
     assert!(descent.visit(|_| panic!("there is no more")));

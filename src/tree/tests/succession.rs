@@ -16,7 +16,7 @@ fn lost(own: &World, other: &World) -> Option<String> {
 #[test]
 fn a_later_state_of_the_same_history_loses_nothing() {
     let mut world = grown(&["/a", "/a/b", "/a/b/c", "/d"]);
-    let before = world.tree.cut();
+    let before = world.tree.create_version();
     let steps: [&dyn Fn(&mut World); 6] = [
         &|_| {},
         &|world| drop(world.set("/d", "new", -1)),

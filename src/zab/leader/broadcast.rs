@@ -91,7 +91,7 @@ impl Leader {
     }
 
     /// Reports that the leader's own log is durable up to `through`.
-    pub fn durable(&mut self, _now: Instant, through: Zxid) {
+    pub fn durable(&mut self, through: Zxid) {
         self.durable = self.durable.max(through);
         self.acks_changed = true;
     }

@@ -327,10 +327,10 @@ fn zk4685_an_ack_that_overtakes_new_leaders_is_not_taken_for_it() {
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 4));
     feed(&mut leader, B, ack_epoch(4, zxid(4, 7)));
-    leader.durable(NOW, first);
+    leader.durable(first);
     actions(&mut leader);
     assert_eq!(feed(&mut leader, B, ack(first)), [], "it has no vote yet");
-    leader.durable(NOW, first);
+    leader.durable(first);
     assert_eq!(actions(&mut leader), [], "nor when acks are counted again");
     let caused = feed(&mut leader, B, ack(START));
     assert_eq!(kinds(&caused, B), [PacketType::UPTODATE, PacketType::COMMIT]);
@@ -362,7 +362,7 @@ fn zk3104_zk4394_history_goes_before_new_leader_and_live_traffic_behind_it() {
     ];
     assert_eq!(kinds(&caused, B), wanted, "committed in pairs, then what is outstanding");
     propose(&mut leader, 2);
-    leader.durable(NOW, first);
+    leader.durable(first);
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::PROPOSAL]);
     // Commits may come before UPTODATE.
     assert_eq!(kinds(&feed(&mut leader, A, ack(first)), B), [PacketType::COMMIT]);
@@ -400,7 +400,7 @@ fn a_proposal_is_committed_when_a_quorum_has_it_and_all_before_it() {
     let (first, second) = (propose(&mut leader, 1), propose(&mut leader, 2));
     actions(&mut leader);
     assert_eq!(feed(&mut leader, A, ack(first)), [], "its own log has it not yet");
-    leader.durable(NOW, second);
+    leader.durable(second);
     assert_eq!(
         actions(&mut leader),
         [sent(A, packet(PacketType::COMMIT, first)), LeaderAction::Commit { through: first }]
@@ -437,7 +437,7 @@ fn observers_and_strangers_are_informed_and_do_not_vote() {
     let first = propose(&mut leader, 1);
     let caused = actions(&mut leader);
     assert_eq!((kinds(&caused, B), kinds(&caused, C)), (vec![], vec![PacketType::PROPOSAL]));
-    leader.durable(NOW, first);
+    leader.durable(first);
     assert_eq!(feed(&mut leader, B, ack(first)), []);
     assert_eq!(feed(&mut leader, C, ack(first)), []);
     let caused = feed(&mut leader, A, ack(first));
@@ -457,7 +457,7 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
         kinds(&caused, B),
         [PacketType::LEADERINFO, PacketType::TRUNC, PacketType::NEWLEADER, PacketType::PROPOSAL]
     );
-    leader.durable(NOW, first);
+    leader.durable(first);
     assert_eq!(actions(&mut leader), [], "the old ack is void");
     assert_eq!(feed(&mut leader, B, ack(first)).last(), Some(&LeaderAction::Commit { through: first }));
 }
@@ -752,7 +752,7 @@ fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earl
     leader.propose(NOW, after, Bytes::new(), true);
     let later = zxid(5, 3);
     leader.propose(NOW, later, Bytes::new(), true);
-    leader.durable(NOW, later);
+    leader.durable(later);
     actions(&mut leader);
     // No pong has come: that a quorum took a later proposal says as much.
     let caused = feed(&mut leader, A, ack(later));
@@ -778,7 +778,7 @@ fn a_sync_waits_for_what_was_proposed_and_for_a_quorum_that_still_follows() {
     assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), std::slice::from_ref(&done));
 
     let first = propose(&mut leader, 1);
-    leader.durable(NOW, first);
+    leader.durable(first);
     actions(&mut leader);
     ask_sync(&mut leader, A);
     leader.sync_request(None, first);
@@ -812,7 +812,7 @@ fn one_server_alone_is_a_quorum() {
     leader.propose(NOW, zxid(1, 1), Bytes::new(), true);
     leader.sync_request(None, zxid(1, 1));
     assert_eq!(actions(&mut leader), []);
-    leader.durable(NOW, zxid(1, 1));
+    leader.durable(zxid(1, 1));
     assert_eq!(actions(&mut leader), [LeaderAction::Commit { through: zxid(1, 1) }, LeaderAction::SyncDone]);
 }
 
@@ -893,7 +893,7 @@ fn a_learner_that_does_not_read_is_closed_before_its_queue_grows_too_long() {
             counter += 1;
             let next = zxid(5, counter);
             leader.propose(NOW, next, big.clone(), true);
-            leader.durable(NOW, next);
+            leader.durable(next);
             feed(&mut leader, A, ack(next));
             leader.ping_all();
             feed(&mut leader, A, packet(PacketType::PING, next));
@@ -950,7 +950,7 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     for counter in 1..=16 {
         leader.propose(NOW, zxid(5, counter), record((zxid(5, counter), 1)), true);
     }
-    leader.durable(NOW, zxid(5, 16));
+    leader.durable(zxid(5, 16));
     for counter in 1..=16 {
         let now = NOW + step * counter;
         leader.tick(now);

@@ -467,7 +467,7 @@ impl Cluster {
             break;
         }
         match (&mut node.role, durable) {
-            (Role::Leading(leader, _), Some(through)) => leader.durable(now, through),
+            (Role::Leading(leader, _), Some(through)) => leader.durable(through),
             (Role::Learning(learner, ..), Some(through)) => learner.durable(now, through),
             (Role::Draining, _) if node.queue.is_empty() => node.role = Role::Looking,
             _ => {}
@@ -704,7 +704,7 @@ impl Cluster {
         let node = self.node(id);
         if let (DiskOp::Append(txn), Fault::AckBeforeSync) = (&op, fault) {
             match &mut node.role {
-                Role::Leading(leader, _) => leader.durable(now, txn.0),
+                Role::Leading(leader, _) => leader.durable(txn.0),
                 Role::Learning(learner, ..) => learner.durable(now, txn.0),
                 _ => {}
             }

@@ -98,7 +98,7 @@ pub fn run(input: &[u8]) -> Tally {
         let slot = usize::from(step & 3);
         match step & 0x3c {
             TIME => world.time_goes_by(),
-            CUT => drop(world.pipeline.cut()),
+            CUT => drop(world.pipeline.create_version()),
             LOST => world.lose(slot),
             _ => {
                 let Some((len, tail)) = rest.split_first_chunk::<2>() else { break };

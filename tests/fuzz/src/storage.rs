@@ -128,7 +128,7 @@ fn rich_snapshot() -> Vec<u8> {
         let create = CreateTxn { path: path.into(), data, acl, kind, parent_cversion: -1 };
         assert_eq!(tree.apply(&header, &Txn::Create(create), &mut Vec::new()).err, ErrorCode::OK);
     }
-    let mut source = ImageSource::new(tree.cut(), vec![(SessionId(77), 4000), (SessionId(78), 40_000)]);
+    let mut source = ImageSource::new(tree.create_version(), vec![(SessionId(77), 4000), (SessionId(78), 40_000)]);
     let mut writer = SnapshotWriter::new(9, source.info());
     let (mut block, mut bytes) = (BlockBuf::zeroed(0), Vec::new());
     writer.header(&mut block);

@@ -262,7 +262,7 @@ impl Leading {
         while let Some((_, made)) = self.unlogged.pop_front_if(|(last, _)| *last <= through) {
             core.meter_mut().record_local(Milestone::Acknowledged, now, &made);
         }
-        self.zab.durable(now, through);
+        self.zab.durable(through);
     }
 }
 

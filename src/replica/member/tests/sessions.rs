@@ -140,7 +140,7 @@ fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
     let mut world = World::with("participant", pipeline::Options::default());
     for (id, replica) in &mut world.servers {
         let server_id = ServerId(*id);
-        replica.core_mut().pipeline_mut().join(pipeline::Ensemble {
+        replica.core_mut().pipeline_mut().join(pipeline::MemberOptions {
             server_id,
             local_sessions: true,
             local_sessions_upgrading: false,

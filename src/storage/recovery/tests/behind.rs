@@ -26,7 +26,7 @@ fn history() -> BTreeMap<i64, (Files, Vec<String>)> {
         builder.push(zxid, &record);
         core.handle(Command::Append(builder.finish().expect("a record")));
         if number % 50 == 0 {
-            core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.cut(), Vec::new()))));
+            core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), Vec::new()))));
         }
         settle(&mut core, &mut disk);
         if MOMENTS.contains(&number) {

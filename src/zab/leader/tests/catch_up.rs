@@ -13,7 +13,7 @@ fn short_history() -> History {
 /// Commits one more record.
 fn commit(leader: &mut Leader, history: &mut History, counter: u32) {
     let zxid = propose(leader, counter);
-    leader.durable(NOW, zxid);
+    leader.durable(zxid);
     leader.packet(NOW, A, ack(zxid), history);
     let caused = actions(leader);
     assert!(caused.contains(&LeaderAction::Commit { through: zxid }), "{caused:?}");
@@ -78,7 +78,7 @@ fn only_what_is_durable_is_read_from_the_log() {
     assert_eq!(actions(&mut leader), [], "nothing of it is durable here");
     leader.look_into_log(&history);
     assert_eq!(actions(&mut leader), []);
-    leader.durable(NOW, zxids[1]);
+    leader.durable(zxids[1]);
     leader.look_into_log(&history);
     let log = LeaderAction::SendLog { link: B, after: zxid(4, 7), through: zxids[1] };
     assert_eq!(actions(&mut leader), [log, LeaderAction::TellWhenSent { link: B }]);

@@ -47,7 +47,7 @@ fn committed(counter: u32) -> LeaderAction {
 }
 
 fn all_acknowledge(leader: &mut Leader, links: &[LinkId], counter: u32) -> Vec<LeaderAction> {
-    leader.durable(NOW, zxid(5, counter));
+    leader.durable(zxid(5, counter));
     for link in links {
         leader.packet(NOW, *link, ack(zxid(5, counter)), &history());
     }
@@ -286,7 +286,7 @@ fn a_leader_that_is_removed_names_who_has_most_and_waits_until_all_have_gone() {
     propose(&mut leader, 2);
     actions(&mut leader);
     leader.packet(NOW, B, ack(zxid(5, 2)), &history());
-    leader.durable(NOW, zxid(5, 2));
+    leader.durable(zxid(5, 2));
     leader.packet(NOW, A, ack(zxid(5, 1)), &history());
     let caused = actions(&mut leader);
     let others: Vec<_> = caused.iter().filter(|action| !matches!(action, LeaderAction::Send { .. })).cloned().collect();
