@@ -3,17 +3,20 @@
 mod advice;
 mod args;
 mod bench;
-pub mod client;
 mod client_tls;
+mod configure;
 mod describe;
+mod failure;
 mod folder;
 mod log;
 mod log_limit;
 mod logging;
 mod machine;
 mod run;
+mod setting;
 pub mod shell;
 mod snapshot;
+mod summary;
 mod takeover;
 
 use std::process::ExitCode;

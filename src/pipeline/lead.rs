@@ -1,6 +1,6 @@
 //! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
-//! The leader's head includes uncommitted transactions. When its term ends, `stand_down` keeps them and `rewind` rolls
+//! The leader's head includes uncommitted transactions. When its term ends, `step_down` keeps them and `rewind` rolls
 //! them back. A rollback resets the tree to an earlier version, undoes session changes from their journal, and resets
 //! the zxid. No trace of these transactions then remains for the next term.
 //!
@@ -21,7 +21,7 @@ use crate::wire::txn::Txn;
 
 /// Session settings of an ensemble member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Ensemble {
+pub struct MemberOptions {
     /// This server's id. A session id contains the id of the server that created the session.
     pub server_id: ServerId,
     /// `localSessionsEnabled`.
@@ -35,7 +35,7 @@ const COUNTER_LAST: u32 = Zxid::COUNTER_MAX - 1;
 
 impl Pipeline {
     /// Switches to ensemble mode. The pipeline follows until it [leads](Self::begin_epoch).
-    pub fn join(&mut self, ensemble: Ensemble) {
+    pub fn join(&mut self, ensemble: MemberOptions) {
         self.ensemble = Some(ensemble);
         self.sessions.learn();
     }
@@ -47,7 +47,7 @@ impl Pipeline {
     }
 
     /// The settings passed to [`Self::join`]. `None` for a standalone server.
-    pub const fn ensemble(&self) -> Option<&Ensemble> {
+    pub const fn ensemble(&self) -> Option<&MemberOptions> {
         self.ensemble.as_ref()
     }
 
@@ -89,9 +89,9 @@ impl Pipeline {
     /// Steps down but keeps uncommitted transactions: they are in the log, and the next leader commits or truncates
     /// them. Discards the undo information, switches sessions to learner mode, and sets the zxid to that of the last
     /// transaction. Safe to call on a server that is not the leader.
-    pub fn stand_down(&mut self, mono: Instant) {
+    pub fn step_down(&mut self, mono: Instant) {
         let newest = self.tree.view().zxid();
-        self.lay_down(newest, mono);
+        self.end_term(newest, mono);
     }
 
     /// Steps down and rolls back the tree, the sessions and the zxid to `version`. Safe to call on a server that is not
@@ -104,10 +104,10 @@ impl Pipeline {
         if self.tree.view().zxid() > version.zxid() {
             self.tree.rewind(version);
         }
-        self.lay_down(version.zxid(), mono);
+        self.end_term(version.zxid(), mono);
     }
 
-    fn lay_down(&mut self, last: Zxid, mono: Instant) {
+    fn end_term(&mut self, last: Zxid, mono: Instant) {
         if self.is_leading() {
             self.sessions.undo_after(last);
         }
@@ -136,7 +136,7 @@ impl Pipeline {
         self.is_mismatching = false;
         self.is_fuzzy = false;
         self.sessions.replace(std::iter::empty(), mono);
-        self.lay_down(last, mono);
+        self.end_term(last, mono);
         self.sessions.replace(sessions, mono);
         // The new state may include a local session whose upgrade was committed in the meantime.
         self.forget_local_where_global();

@@ -7,10 +7,11 @@
 //! A local session exists on one server only, and no transaction creates or closes it. To create an ephemeral it is
 //! upgraded to a global session, if upgrades are enabled. Its createSession is then logged before the request.
 
-use super::{Created, Done, Ensemble, Pipeline, Reopened, Request, Sink, prep};
+use super::{Created, Done, MemberOptions, Pipeline, Reopened, Request, Sink, prep};
 use crate::ids::SessionId;
 use crate::session::{Owner, SessionError};
 use crate::time::{Instant, WallTime};
+use crate::wire::create_mode::CreateMode;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::Reader;
 use crate::wire::multi::{MultiOp, decode_multi};
@@ -180,18 +181,19 @@ impl Pipeline {
                 // The leader rejects malformed requests.
                 let is_readable = prep::normalize_multi(&mut ops, true).is_some();
                 let is_ephemeral = |op: &MultiOp<'_>| match op {
-                    MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => prep::is_ephemeral(create.flags),
+                    MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => {
+                        create.mode().is_some_and(CreateMode::is_ephemeral)
+                    }
                     _ => false,
                 };
                 is_readable && ops.iter().any(is_ephemeral)
             }),
-            op => {
-                CreateRequest::decode(op, &mut Reader::new(body)).is_ok_and(|create| prep::is_ephemeral(create.flags))
-            }
+            op => CreateRequest::decode(op, &mut Reader::new(body))
+                .is_ok_and(|create| create.mode().is_some_and(CreateMode::is_ephemeral)),
         };
         match (creates_ephemeral, self.ensemble) {
             (false, _) => Upgrade::NotNeeded,
-            (true, Some(Ensemble { local_sessions_upgrading: true, .. })) => Upgrade::Needed,
+            (true, Some(MemberOptions { local_sessions_upgrading: true, .. })) => Upgrade::Needed,
             (true, _) => Upgrade::Refused(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION),
         }
     }

@@ -10,10 +10,11 @@
 //! | `bell` | how another thread wakes an executor, without glommio's own foreign wakers |
 //! | [`inbox`] | a bounded queue and a doorbell: batches between threads, one wake-up a batch |
 //! | [`listener`], [`socket`] | TCP: sockets that cost nothing while idle |
+//! | `open_sockets` | the sockets to shut down if an executor panics |
 //! | [`resolver`] | host name resolution on helper threads |
 //! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
 //! | [`read_only`] | the same folder for other threads and processes, which only read |
-//! | [`scratch`] | an anonymous temporary file |
+//! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`faulty`] | disk fault injection |
 //! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
@@ -32,6 +33,7 @@ pub mod interrupts;
 pub mod limits;
 pub mod listener;
 pub mod memory;
+mod open_sockets;
 pub mod poller;
 pub mod process;
 pub mod read_only;
@@ -41,3 +43,4 @@ pub mod scratch;
 pub mod selftest;
 pub mod signal;
 pub mod socket;
+pub mod temp_dir;

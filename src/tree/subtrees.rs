@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::map::hash_str;
 use super::view::View;
-use super::znode::Znode;
+use super::znode::{Znode, is_within};
 
 /// A subtree is cached if counting it takes this many steps. A step is one znode, or [`STEP_BYTES`] of its path.
 const STEPS_MIN: usize = 32;
@@ -190,11 +190,6 @@ impl Subtrees {
 
 fn names(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').skip(1)
-}
-
-/// Whether a znode is at `path` or below it.
-pub(super) fn is_within(znode: &str, path: &str) -> bool {
-    path == "/" || znode.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// The chain of znodes from a subtree's root to one descendant. Each has the usage of its subtree, excluding the next

@@ -49,9 +49,9 @@ fn sorted(record: &[u8]) -> Vec<u8> {
 fn what_apache_logs_and_answers() {
     let mut leader = pipeline();
     // A member of an ensemble writes what servers as old as this one can read (ZOOKEEPER-4026).
-    leader.ensemble = Some(Ensemble::default());
+    leader.ensemble = Some(MemberOptions::default());
     let mut follower = pipeline();
-    follower.join(Ensemble::default());
+    follower.join(MemberOptions::default());
     let mut opened = Vec::new();
     let mut seen = BTreeMap::new();
     for step in steps() {
@@ -117,6 +117,11 @@ fn what_apache_logs_and_answers() {
     }
     assert_eq!(leader.view().digest(), follower.view().digest());
     assert_eq!(follower.digest_mismatches(), 0);
+    assert_every_write_is_covered(&seen);
+}
+
+/// `seen` has the operation of each transaction, and that of the request which caused it.
+fn assert_every_write_is_covered(seen: &BTreeMap<(OpCode, OpCode), u32>) {
     for op in [
         OpCode::CREATE,
         OpCode::CREATE2,
