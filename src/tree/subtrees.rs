@@ -117,7 +117,7 @@ impl Subtrees {
                 znode,
                 parent,
                 id: level.map(|level| level.id),
-                total: cached.unwrap_or(Usage::of_znode(znode.data_len())),
+                total: cached.unwrap_or_else(|| Usage::of_znode(znode.data_len())),
                 steps: 1 + znode.path().len() / STEP_BYTES,
                 is_cached: cached.is_some(),
             }

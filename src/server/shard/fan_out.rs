@@ -99,7 +99,7 @@ impl State {
         }
         let block = fan_out.block.take().filter(|_| has_room).unwrap_or_else(|| Block::new(len, self.load.clone()));
         let range = fan_out.block.insert(block).push(&fan_out.frame);
-        let run = fan_out.run.get_or_insert(Run { first: change, range: range.clone(), events: 0 });
+        let run = fan_out.run.get_or_insert_with(|| Run { first: change, range: range.clone(), events: 0 });
         run.range.end = range.end;
         run.events += 1;
     }

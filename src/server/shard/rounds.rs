@@ -207,7 +207,7 @@ mod tests {
     fn a_read_that_overruns_its_turn_fills_the_round() {
         let folder = tempfile::tempdir().expect("a folder");
         let options = Options::in_folder(folder.path()).shard;
-        let version = Tree::new(tree::Options::default()).cut();
+        let version = Tree::new(tree::Options::default()).create_version();
         let mut state = State::new(Standing::Standalone, version, inbox::channel(1).0, &options);
         assert_eq!(state.charge_overrun(Flow::Read), Flow::Read);
         state.measure_turn();
