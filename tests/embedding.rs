@@ -44,6 +44,18 @@ fn limit_locked_memory(bytes: u64) {
     }
 }
 
+/// The bytes that kernels may count as locked memory: the mapped rings and the pinned buffers.
+fn lockable_bytes() -> Result<u64, Box<dyn std::error::Error>> {
+    let mut bytes = 0;
+    for line in fs::read_to_string("/proc/self/maps")?.lines().filter(|line| line.ends_with("[io_uring]")) {
+        let (start, end) = line.split(' ').next().and_then(|range| range.split_once('-')).ok_or("no address range")?;
+        bytes += u64::from_str_radix(end, 16)? - u64::from_str_radix(start, 16)?;
+    }
+    let status = fs::read_to_string("/proc/self/status")?;
+    let pinned = status.lines().find_map(|line| line.strip_prefix("VmPin:")).ok_or("no VmPin")?;
+    Ok(bytes + 1024 * pinned.trim_end_matches("kB").trim().parse::<u64>()?)
+}
+
 /// The process's descriptors and threads, without the kernel's io_uring workers, which come and go.
 fn descriptors_and_threads() -> (usize, usize) {
     let entries = |path| fs::read_dir(path).expect("/proc is mounted").flatten();
@@ -315,6 +327,9 @@ fn an_ensemble_of_five_fits_the_usual_limit_of_locked_memory() -> TestResult {
         let ensemble = Ensemble::builder(5).start()?;
         ensemble.member(0).create("/test", b"one", 1)?;
         assert_eq!(ensemble.member(4).get("/test")?.0, b"one");
+        // Not every kernel enforces the limit for rings, so also check the size that the crate page promises.
+        let per_server = lockable_bytes()? / 5;
+        assert!((1..=300 << 10).contains(&per_server), "{per_server} bytes per server");
         Ok(())
     })
 }

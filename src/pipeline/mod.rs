@@ -27,7 +27,7 @@
 //! | [`read`] | answering reads and setting their watches |
 //! | `prep` | validation of writes |
 //! | `reconfig` | membership changes |
-//! | [`acl`] [`auth`] [`path`] [`quota`] `container` | one ZooKeeper rule each |
+//! | [`acl`] [`auth`] `path` [`quota`] `container` | one ZooKeeper rule each |
 
 pub mod acl;
 pub mod auth;

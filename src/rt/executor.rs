@@ -367,7 +367,7 @@ fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
         (error, Some(core)) if is_einval(&error) => {
             StartError::Core { name: name.to_owned(), core, message: error.to_string() }
         }
-        // The kernel counts the rings of all of this user's processes against the limit of locked memory.
+        // Some kernels count the rings of all of this user's processes against the limit of locked memory.
         (glommio::GlommioError::IoError(source), _)
             if matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE)) =>
         {

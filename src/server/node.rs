@@ -85,7 +85,7 @@ pub enum StartError {
     Thread(std::io::Error),
 }
 
-/// Entries per ring of an embedded server's executor. The kernel counts rings as locked memory. With this depth a server
+/// Entries per ring of an embedded server's executor. Some kernels count rings as locked memory. With this depth a server
 /// needs at most 300 KiB, so the usual limit of 8 MiB is enough for more than 20 servers.
 const EMBEDDED_RING_DEPTH: usize = 256;
 
