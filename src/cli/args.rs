@@ -223,7 +223,7 @@ pub(super) struct ImportArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,
 
-    /// Read and check all data without writing anything. The exit code is not 0 if anything is wrong.
+    /// Read and check all data without writing anything. The exit code is 1 if anything is wrong with the data.
     #[arg(long, conflicts_with = "preferred")]
     pub(super) check: bool,
 

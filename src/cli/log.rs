@@ -259,11 +259,18 @@ fn found_json(file: &str, found: &Found) -> Value {
 struct Judged {
     records: u64,
     is_digest_checked: bool,
+    /// The last gap in Apache's log. A snapshot has the transactions in it.
+    gap: Option<(Zxid, Zxid)>,
 }
 
 impl fmt::Display for Judged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} records in one chain", self.records)?;
+        match self.gap {
+            None => write!(f, "{} records in one chain", self.records)?,
+            Some((last, next)) => {
+                write!(f, "{} records with a gap between {last} and {next} that a snapshot covers", self.records)?;
+            }
+        }
         f.write_str(match self.is_digest_checked {
             true => ", all tree digests match",
             false => " (tree digests not checked: the required snapshot is not in this folder)",
@@ -292,31 +299,47 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
             return Err(digests_differ(mismatches, first));
         }
     }
-    Ok(Judged { records, is_digest_checked })
+    Ok(Judged { records, is_digest_checked, gap: None })
 }
 
 /// Checks that the newest state can be recovered from an Apache folder, whose records are not chained.
 fn judge_apache(folder: &Path) -> Result<Judged, String> {
     let [mut snapshots, mut logs] = [ReadOnlyFolder::new(folder), ReadOnlyFolder::new(folder)];
-    let mut records = 0;
+    let (mut records, mut last, mut gap) = (0, None, None);
     for (_, name) in apache::folder::logs(&mut logs).map_err(|error| error.to_string())? {
-        let mut count = |item: LogItem<'_>| records += u64::from(matches!(item, LogItem::Record(_)));
-        apache::dump::log(&mut logs, &name, &mut count).map_err(|error| error.to_string())?;
+        let mut follow = |item: LogItem<'_>| {
+            let LogItem::Record(record) = item else { return };
+            records += 1;
+            if let Some(last) = last.filter(|&last| record.zxid > last && !apache::folder::follows(last, record.zxid)) {
+                gap = Some((last, record.zxid));
+            }
+            last = last.max(Some(record.zxid));
+        };
+        apache::dump::log(&mut logs, &name, &mut follow).map_err(|error| error.to_string())?;
     }
     if apache::folder::snapshots(&mut snapshots).map_err(|error| error.to_string())?.is_empty() {
-        return Ok(Judged { records, is_digest_checked: false });
+        return match gap {
+            None => Ok(Judged { records, is_digest_checked: false, gap }),
+            // A member that has received a snapshot from its leader has such a gap, too.
+            Some((last, next)) => Err(format!(
+                "the transactions between {last} and {next} are missing. `zoo-server import --check ZOO_CFG` shows \
+                 whether a snapshot in dataDir has them"
+            )),
+        };
     }
-    let how = apache::folder::Options::default();
+    let mut how = apache::folder::Options::default();
+    // The configuration is unknown here, and TTL znodes are no damage.
+    how.tree.owners.extended_types = true;
     let found =
         apache::folder::read(&mut snapshots, &mut logs, &how, &mut |_| {}).map_err(|error| error.to_string())?;
-    let Some(found) = found else { return Ok(Judged { records, is_digest_checked: false }) };
+    let Some(found) = found else { return Ok(Judged { records, is_digest_checked: false, gap }) };
     if let Some(doubt) = found.doubts.first() {
         return Err(doubt.clone());
     }
     if let (mismatches @ 1.., Some(first)) = found.digest_mismatches {
         return Err(digests_differ(mismatches, first));
     }
-    Ok(Judged { records, is_digest_checked: true })
+    Ok(Judged { records, is_digest_checked: true, gap })
 }
 
 fn digests_differ(mismatches: u64, first: Zxid) -> String {

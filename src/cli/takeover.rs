@@ -2,25 +2,26 @@
 //!
 //! Apache's files are in `version-2`, ours in `zoo-1` next to it. An outdated folder is renamed, never deleted.
 
+mod files;
+
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{MetadataExt, lchown};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
+use self::files::{NewFolders, free_name, give, put_in_place, restrict_like};
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::run::{self, Failure};
 use super::{EXIT_DATA, EXIT_FAILED, advice};
 use crate::admin::iso_time;
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER, Source};
 use crate::ids::{Epoch, Zxid};
-use crate::rt::exchange::exchange;
 use crate::server::node::StartError;
 use crate::server::options::Options;
 use crate::server::takeover::{self, ApacheFolders, GiveBackError, Judged, TakeoverError};
 use crate::storage::StorageError;
-use crate::storage::apache::export::{ExportError, Exported, Target};
-use crate::storage::apache::folder::{Damage, Found};
+use crate::storage::apache::export::{ExportError, Exported};
+use crate::storage::apache::folder::{Damage, Found, ReadError};
 use crate::storage::apache::import::epochs_of;
 use crate::storage::apache::origin::{Decision, Standing};
 use crate::storage::epochs::Epochs;
@@ -152,7 +153,39 @@ fn failed(error: TakeoverError, config: &Config) -> Failure {
         TakeoverError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
         TakeoverError::Own(error) => advice::start_failed(&StartError::Storage(error), config),
         TakeoverError::Apache(error) => apache_failed(&error, config),
+        TakeoverError::Read(error) => read_failed(&error, config),
     }
+}
+
+fn read_failed(error: &ReadError, config: &Config) -> Failure {
+    let ApacheFolders { snapshots, logs } = apache_folders(config);
+    let advice = match error {
+        ReadError::Storage(error) => return apache_failed(error, config),
+        ReadError::DamagedLog { last, .. } => format!(
+            "`zoo-server log verify {}` shows the damage. To discard everything from the damage on, run \
+             `zoo-server import --cut-at {last} ZOO_CFG`",
+            logs.display()
+        ),
+        ReadError::CutTooEarly { oldest, .. } => format!("cut at {oldest} or later, or restore an older snapshot"),
+        ReadError::TtlDisabled(_) => {
+            "set extendedTypesEnabled=true in zoo.cfg; Apache ZooKeeper may have had it as a JVM flag".to_owned()
+        }
+        ReadError::Diverged { last } => format!(
+            "move {APACHE_FOLDER} away, and the leader sends the data. If all members report this, keep the data with \
+             `zoo-server import --cut-at {last} ZOO_CFG`"
+        ),
+    };
+    let place = if matches!(error, ReadError::DamagedLog { .. }) { logs } else { snapshots };
+    Failure::new(EXIT_DATA, error, Some(&place.display()), Some(&advice))
+}
+
+fn log_is_not_mounted(logs: &Path) -> Failure {
+    let problem = format!("dataLogDir has no {APACHE_FOLDER}, so the transactions after the last snapshot are missing");
+    let advice = format!(
+        "check that dataLogDir is correct and mounted; to accept the snapshot alone, create the empty folder {}",
+        logs.display()
+    );
+    Failure::new(EXIT_DATA, problem, Some(&logs.display()), Some(&advice))
 }
 
 fn apache_failed(error: &StorageError, config: &Config) -> Failure {
@@ -165,10 +198,6 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
         StorageError::Missing { .. } => {
             "restore the snapshots; if the log has the whole history, set snapshot.trust.empty=true".to_owned()
         }
-        StorageError::Damaged { file, .. } if file.starts_with("log.") => format!(
-            "`zoo-server log verify {shown}` shows the damage. To discard everything from the damage on, find the last zxid before it with \
-             `zoo-server log dump {shown}`, and run `zoo-server import --cut-at ZXID ZOO_CFG`"
-        ),
         _ => "restore the file from a copy; in an ensemble, move version-2 away: the leader sends the data".to_owned(),
     };
     Failure::new(EXIT_DATA, error, Some(&shown), Some(&advice))
@@ -199,6 +228,12 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
         epochs.in_doubt |= in_doubt || has_lost_own(config, judged);
     }
     let text = found_text(&found, epochs.as_ref());
+    for parent in [data_dir, &config.storage.data_log_dir] {
+        let (own, apache) = (config::folder(parent), parent.join(APACHE_FOLDER));
+        if let Err(error) = restrict_like(&own, &apache) {
+            tracing::warn!(target: "import", folder = %own.display(), %error, "cannot restrict folder permissions");
+        }
+    }
     takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
     note_use(config);
     tracing::info!(target: "import", "imported {APACHE_FOLDER}, which is unchanged: {text}");
@@ -217,8 +252,23 @@ fn read(
     if let Some(last) = cut_at {
         how.damage = Damage::CutAt(last);
     }
-    let found = apache_folders(config).read(&how).map_err(|error| failed(error, config))?;
-    let Some(found) = found else { return Err(nothing_there(config)) };
+    let folders = apache_folders(config);
+    // Apache creates this folder at its first start.
+    let is_mounted = folders.logs.exists();
+    if !is_mounted && options.ensemble.is_none() {
+        return Err(log_is_not_mounted(&folders.logs));
+    }
+    let found = folders.read(&how).map_err(|error| failed(error, config))?;
+    let Some(mut found) = found else { return Err(nothing_there(config)) };
+    if !is_mounted && found.doubts.is_empty() {
+        found.doubts.push(format!("{} does not exist. Is dataLogDir mounted?", folders.logs.display()));
+    }
+    for warning in &found.warnings {
+        tracing::warn!(target: "import", problem = %warning, "skipped damage in {APACHE_FOLDER}");
+    }
+    if let count @ 1.. = found.deleted_ephemerals {
+        tracing::warn!(target: "import", count, "deleted ephemerals whose session no longer exists");
+    }
     for doubt in &found.doubts {
         tracing::error!(target: "import", problem = %doubt, "data in {APACHE_FOLDER} may be incomplete");
     }
@@ -235,7 +285,7 @@ fn read(
 
 fn found_text(found: &Found, epochs: Option<&Epochs>) -> String {
     let view = found.tree.view();
-    let snapshot = found.snapshot.as_deref().unwrap_or("no snapshot");
+    let snapshot = found.snapshot.as_ref().map_or("no snapshot", |(_, name)| name);
     let digest = if found.digest_mismatches.0 > 0 { "; the digest DIFFERS" } else { "" };
     let dropped =
         if found.dropped > 0 { format!("; {} later transactions are LOST", found.dropped) } else { String::new() };
@@ -285,13 +335,6 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Appends a number to `name` if it already exists.
-fn free_name(parent: &Path, name: &str) -> PathBuf {
-    let numbered = (2..).map(|number| parent.join(format!("{name}.{number}")));
-    let mut names = std::iter::once(parent.join(name)).chain(numbered);
-    names.find(|path| !path.exists()).expect("there is always another number")
-}
-
 fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
     let problem = format!("{}: {action} failed: {error}", folder.display());
     Failure::new(EXIT_DATA, problem, None, Some("check free disk space, and that the server's user may write there"))
@@ -315,7 +358,13 @@ fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
 /// `zoo-server import`.
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
     ended(if args.check {
-        check(args)
+        check(args).map_err(|mut failure| {
+            // Damage is a finding of the check, and has the same code as the other findings.
+            if failure.code == EXIT_DATA {
+                failure.code = EXIT_FAILED;
+            }
+            failure
+        })
     } else {
         with_folders(&args.config, |config, options| import_now(args, config, options))
     })
@@ -387,18 +436,6 @@ fn give_to_owners(config: &Config) {
     }
 }
 
-/// If root owns `path`, changes its owner to that of `like`. Does nothing without the permission.
-fn give(path: &Path, like: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(path)?.uid() != 0 {
-        return Ok(());
-    }
-    let owner = fs::metadata(like)?;
-    match lchown(path, Some(owner.uid()), Some(owner.gid())) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        result => result,
-    }
-}
-
 fn nothing_there(config: &Config) -> Failure {
     let ApacheFolders { snapshots, .. } = apache_folders(config);
     let problem = "no Apache ZooKeeper data found";
@@ -433,14 +470,16 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     if let Some(judged) = judged.filter(|judged| matches!(judged.decision, Decision::Apache | Decision::Unknown)) {
         return Err(apache_is_newer(config, &judged));
     }
-    let mut files = NewFolders::make(config)
+    let mut files = NewFolders::make(&config.storage.data_dir, &config.storage.data_log_dir)
         .map_err(|error| folder_failed("creating the new folder", &config.storage.data_dir, &error))?;
     let folders = files.folders.clone();
-    let exported = takeover::export(options, &mut files, |exported| put_in_place(&folders, config, exported));
+    let exported = takeover::export(options, &apache_folders(config), &mut files, |exported| {
+        put_in_place(&folders, exported.zxid).map(|()| apache_folders(config))
+    });
     let Exported { zxid, znodes, sessions, records, .. } = match exported {
         Ok(exported) => exported,
         Err(error) => {
-            folders.iter().for_each(|folder| _ = fs::remove_dir_all(folder));
+            files.remove();
             return Err(match error {
                 GiveBackError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
                 GiveBackError::Noted(error) => failed(error, config),
@@ -458,76 +497,4 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
          in its log\n"
     ));
     Ok(ExitCode::SUCCESS)
-}
-
-/// The `version-2.new` folders in which an export is built.
-struct NewFolders {
-    /// For snapshots and for the log, or one for both.
-    folders: Vec<PathBuf>,
-}
-
-impl NewFolders {
-    fn make(config: &Config) -> io::Result<Self> {
-        // One may be a symbolic link to the other.
-        let mut folders = vec![config.storage.data_dir.canonicalize()?, config.storage.data_log_dir.canonicalize()?];
-        folders.dedup();
-        for folder in &mut folders {
-            folder.push(format!("{APACHE_FOLDER}.new"));
-            match fs::remove_dir_all(&folder) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => fs::create_dir(&folder)?,
-            }
-        }
-        Ok(Self { folders })
-    }
-}
-
-fn create(folder: &Path, name: &str) -> io::Result<Box<dyn Write>> {
-    Ok(Box::new(BufWriter::with_capacity(1 << 20, File::create(folder.join(name))?)))
-}
-
-impl Target for NewFolders {
-    fn snapshot(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
-        create(&self.folders[0], name)
-    }
-
-    fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
-        create(self.folders.last().expect("there is at least one"), name)
-    }
-}
-
-/// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
-///
-/// Apache must not start from a partial export after a power cut, and it refuses a log without snapshots. So with a
-/// separate `dataLogDir`, the old snapshots are moved first and the new ones last.
-fn put_in_place(folders: &[PathBuf], config: &Config, exported: &Exported) -> io::Result<ApacheFolders> {
-    for folder in folders {
-        let own = folder.with_file_name(FOLDER);
-        for entry in fs::read_dir(folder)? {
-            let path = entry?.path();
-            give(&path, &own)?;
-            File::open(&path)?.sync_all()?;
-        }
-        give(folder, &own)?;
-        File::open(folder)?.sync_all()?;
-    }
-    let old_name = format!("{APACHE_FOLDER}.until-{:x}", exported.zxid.0);
-    let places: Vec<_> = folders.iter().map(|folder| folder.with_file_name(APACHE_FOLDER)).collect();
-    let sync = |place: &Path| File::open(place.parent().expect("it is in one"))?.sync_all();
-    if folders.len() > 1 && places[0].exists() {
-        fs::rename(&places[0], free_name(places[0].parent().expect("it is in one"), &old_name))?;
-        sync(&places[0])?;
-    }
-    for (folder, place) in folders.iter().zip(&places).rev() {
-        if place.exists() {
-            // The old data must never be named `version-2.new`: the next export deletes that folder.
-            let kept = free_name(place.parent().expect("it is in one"), &old_name);
-            fs::rename(folder, &kept)?;
-            exchange(&kept, place)?;
-        } else {
-            fs::rename(folder, place)?;
-        }
-        sync(place)?;
-    }
-    Ok(apache_folders(config))
 }

@@ -10,8 +10,8 @@ use crate::rt::read_only::ReadOnlyFolder;
 use crate::rt::ring::OpenError;
 use crate::rt::{clock, process};
 use crate::storage::StorageError;
-use crate::storage::apache::export::{self, ExportError, Exported, Target};
-use crate::storage::apache::folder::{self, Damage, Found};
+use crate::storage::apache::export::{self, ExportError, Exported, Imported, Target};
+use crate::storage::apache::folder::{self, Damage, Found, ReadError};
 use crate::storage::apache::import::{self, Import};
 use crate::storage::apache::origin::{self, Decision, Origin, OwnEnd, Standing};
 use crate::storage::epochs::Epochs;
@@ -42,6 +42,9 @@ pub enum TakeoverError {
     /// A fault in Apache's folder.
     #[error(transparent)]
     Apache(StorageError),
+    /// Apache's files do not yield a usable state.
+    #[error(transparent)]
+    Read(ReadError),
 }
 
 /// The result of comparing both folders.
@@ -85,7 +88,7 @@ impl ApacheFolders {
         let [mut snapshots, mut logs] = self.open();
         let mut reporter = Reporter::new();
         let read = folder::read(&mut snapshots, &mut logs, options, &mut |progress| reporter.tell(progress));
-        read.map_err(TakeoverError::Apache)
+        read.map_err(TakeoverError::Read)
     }
 }
 
@@ -175,12 +178,14 @@ pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
     folder::Options { tree: options.tree, damage, trusts_empty }
 }
 
-/// Exports our folder in Apache's formats. `finish` moves the new files into place, then `origin` is updated.
+/// Exports our folder in Apache's formats. `finish` moves the new files into the place of `old`, then `origin` is
+/// updated.
 ///
 /// # Errors
 /// If our folder is in use or damaged, or the new files cannot be written.
 pub fn export(
     options: &Options,
+    old: &ApacheFolders,
     target: &mut dyn Target,
     finish: impl FnOnce(&Exported) -> io::Result<ApacheFolders>,
 ) -> Result<Exported, GiveBackError> {
@@ -188,7 +193,9 @@ pub fn export(
     let disk = &mut *folder.disk;
     let mut reporter = Reporter::new();
     let how = storage_folder::how_to_recover(options);
-    let exported = export::export(disk, &how, target, &mut |progress| reporter.tell(progress))?;
+    let [mut snapshots, mut logs] = old.open();
+    let imported = Some(Imported { snapshots: &mut snapshots, logs: &mut logs });
+    let exported = export::export(disk, &how, imported, target, &mut |progress| reporter.tell(progress))?;
     let apache = finish(&exported).map_err(GiveBackError::Finish)?;
     if let Some(apache) = apache.standing()? {
         let origin = Origin { apache, own: exported.zxid };

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Read;
 use std::ops::Range;
-use std::os::unix::fs::{MetadataExt, chown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
 use zoo_server::ids::Zxid;
 use zoo_server::storage::apache::{Limits, read_snapshot};
@@ -13,9 +13,9 @@ use crate::site::{Apache, Site};
 
 /// Eight transactions. `change` receives the log and the position of the record with zxid 6.
 fn damaged(change: impl FnOnce(&mut Vec<u8>, Range<usize>)) -> Apache {
-    let [start, end] = [5, 6].map(|last| Apache::through(last).files["log.3"].len());
+    let [start, end] = [5, 6].map(|last| Apache::through(last).files["log.2"].len());
     let mut apache = Apache::through(8);
-    change(apache.files.get_mut("log.3").expect("a log"), start..end);
+    change(apache.files.get_mut("log.2").expect("a log"), start..end);
     apache
 }
 
@@ -49,6 +49,56 @@ fn an_unmounted_log_stops_all_commands() {
     for command in ["run", "import", "export"] {
         site.refuses(command, "mounted");
     }
+}
+
+#[test]
+fn an_import_without_the_log_folder_needs_consent() {
+    let site = Site::standalone("log");
+    fs::remove_dir_all(site.put(&Apache::through(6)).path("log")).expect("removed");
+    site.refuses("run", "create the empty folder").refuses("import --check", "mounted");
+    fs::create_dir(site.path("log/version-2")).expect("created");
+    assert_eq!(site.start(), Apache::through(2).state);
+}
+
+#[test]
+fn a_restored_backup_is_not_ignored() {
+    let (site, backup) = (Site::standalone("data"), Apache::through(5));
+    site.put(&Apache::through(8)).ok("run").ok("export").put(&backup).refuses("run", "diverged");
+    assert_eq!(site.ok("import --use version-2").start(), backup.state);
+}
+
+#[test]
+fn private_data_stays_private() {
+    for (private, mode) in [("data/version-2", 0o700), ("data/version-2/log.2", 0o600)] {
+        let site = Site::standalone("data");
+        fs::set_permissions(site.put(&Apache::through(6)).path(private), PermissionsExt::from_mode(mode)).expect("set");
+        site.ok("import").ok("export");
+        let mode = |path| fs::metadata(site.path(path)).expect("it exists").mode() & 0o777;
+        assert_eq!(["data/zoo-1", "data/version-2", "data/version-2/log.6"].map(mode), [0o700, 0o700, 0o600]);
+    }
+}
+
+#[test]
+fn an_export_stays_on_the_linked_device() {
+    let (site, apache) = (Site::standalone("log"), Apache::through(6));
+    fs::create_dir(site.put(&apache).path("fast")).expect("created");
+    fs::rename(site.path("log/version-2"), site.path("fast/log")).expect("renamed");
+    symlink("../fast/log", site.path("log/version-2")).expect("linked");
+    site.ok("import").ok("export").ok("import --check");
+    assert!(site.path("log/version-2").is_symlink() && site.path("fast/version-2.exported/log.6").exists());
+    assert!(site.path("log/version-2.until-6/log.2").exists());
+}
+
+#[test]
+fn verification_finds_a_gap_in_a_log_without_snapshots() {
+    let site = Site::standalone("log");
+    let verify = |apache: &Apache| {
+        let mut command = std::process::Command::new(site.command("log").get_program());
+        let output = command.args(["log", "verify"]).arg(site.put(apache).path("log")).output().expect("it runs");
+        (output.status.code(), String::from_utf8_lossy(&output.stdout).contains("between 0x5 and 0x7 are missing"))
+    };
+    assert_eq!(verify(&Apache::through(8)), (Some(0), false));
+    assert_eq!(verify(&damaged(|log, record| _ = log.drain(record))), (Some(1), true));
 }
 
 #[test]
@@ -106,9 +156,9 @@ fn a_member_stops_before_a_missing_or_corrupted_record() {
 #[test]
 fn a_cut_must_be_before_the_corruption() {
     let site = Site::standalone("data");
-    site.put(&flipped_bit()).refuses("import --check", "log.3").ok("import --check --cut-at 0x5");
+    site.put(&flipped_bit()).refuses("import --check", "log.2").ok("import --check --cut-at 0x5");
     assert!(!site.path("data/zoo-1").exists(), "a check writes nothing");
-    site.refuses("run", "--cut-at").refuses("import --cut-at 0x7", "log.3");
+    site.refuses("run", "--cut-at 0x5 ").refuses("import --cut-at 0x7", "log.2");
     assert_eq!(site.ok("import --cut-at 0x5").start(), Apache::through(5).state);
     site.refuses("import --cut-at 0x4", "--use version-2");
 }
@@ -116,7 +166,7 @@ fn a_cut_must_be_before_the_corruption() {
 #[test]
 fn a_damaged_log_header_does_not_hide_records() {
     let zeroed = damaged(|log, record| _ = log.splice(..record.end, vec![0; 300 << 10]));
-    Site::standalone("data").put(&zeroed).refuses("run", "log.3");
+    Site::standalone("data").put(&zeroed).refuses("run", "log.2");
     let later = damaged(|log, _| log[0] ^= 1);
     assert_eq!(Site::standalone("data").put(&Apache::through(4)).ok("run").put(&later).start(), later.state);
 }
@@ -124,7 +174,7 @@ fn a_damaged_log_header_does_not_hide_records() {
 #[test]
 fn symbolic_links_are_followed_and_dangling_ones_refused() {
     let apache = Apache::through(6);
-    for link in ["log/version-2", "log/version-2/log.3"] {
+    for link in ["log/version-2", "log/version-2/log.2"] {
         let site = Site::standalone("log");
         fs::rename(site.put(&apache).path(link), site.path("unmounted")).expect("renamed");
         symlink(site.path("mounted"), site.path(link)).expect("linked");
@@ -141,7 +191,7 @@ fn symbolic_links_are_followed_and_dangling_ones_refused() {
 fn a_log_in_the_wrong_folder_is_refused() {
     let site = Site::standalone("log");
     site.put(&Apache::through(6));
-    fs::rename(site.path("log/version-2/log.3"), site.path("data/version-2/log.3")).expect("renamed");
+    fs::rename(site.path("log/version-2/log.2"), site.path("data/version-2/log.2")).expect("renamed");
     site.refuses("run", "belong in dataLogDir");
 }
 
@@ -153,7 +203,7 @@ fn root_leaves_files_to_the_servers_user() {
         return println!("skipped: needs root");
     }
     let owner = |path| fs::metadata(site.path(path)).expect("it exists").uid();
-    site.put(&flipped_bit()).refuses("import", "log.3");
+    site.put(&flipped_bit()).refuses("import", "log.2");
     assert_eq!(owner("data/zoo-1"), USER);
     chown(site.path("data"), Some(0), None).expect("changed");
     site.ok("import --cut-at 0x5").ok("export");

@@ -80,8 +80,12 @@ fn torn_writes_leave_all_data_or_none() {
     let source = SimDisk::with_files(files);
     let apache = Standing::of(&mut source.clone(), &mut source.clone()).expect("valid").expect("data");
     let import = |disk: &mut SimDisk, log_ids| -> Result<(), StorageError> {
-        let found = folder::read(&mut source.clone(), &mut source.clone(), &folder::Options::default(), &mut |_| {})?;
-        let import = Import { found: found.expect("data"), epochs: Some(epochs_of(&apache, state.zxid)?), apache };
+        let found = folder::read(&mut source.clone(), &mut source.clone(), &folder::Options::default(), &mut |_| {});
+        let import = Import {
+            found: found.expect("valid").expect("data"),
+            epochs: Some(epochs_of(&apache, state.zxid)?),
+            apache,
+        };
         let empty = recovery::recover(disk, &recovery::Options::default(), &mut |_| {})?;
         install(disk, import, &empty.tail, small_segments().core, log_ids, &mut || {})
     };

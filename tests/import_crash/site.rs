@@ -78,7 +78,7 @@ impl Target for Output {
 }
 
 impl Apache {
-    /// `snapshot.2`, and `log.3` with the transactions up to `last`. Shorter histories are prefixes of longer ones.
+    /// `snapshot.2`, and `log.2` with the transactions up to `last`. Shorter histories are prefixes of longer ones.
     pub(crate) fn through(last: u32) -> Self {
         Self::written_at(last, 1_795_358_808_123)
     }
@@ -95,7 +95,7 @@ impl Apache {
         }
         storage.close().expect("closed");
         let mut output = Output(temporary_folder());
-        export(&mut disk, &recovery::Options::default(), &mut output, &mut |_| {}).expect("exported");
+        export(&mut disk, &recovery::Options::default(), None, &mut output, &mut |_| {}).expect("exported");
         Self { files: files_in(output.0.path()), state: State::of(&mut disk) }
     }
 
@@ -237,7 +237,8 @@ impl Site {
     #[track_caller]
     pub(crate) fn refuses(&self, words: &str, reason: &str) -> &Self {
         let (code, message) = self.outcome(words).expect_err(words);
-        assert!(code == Some(3) && message.contains(reason), "{words}: {code:?}: {message}");
+        let expected = if words.contains("--check") { 1 } else { 3 };
+        assert!(code == Some(expected) && message.contains(reason), "{words}: {code:?}: {message}");
         self
     }
 

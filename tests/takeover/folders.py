@@ -13,6 +13,7 @@ import shutil
 import struct
 import threading
 import time
+import zlib
 from dataclasses import dataclass, field
 from typing import Callable
 
@@ -384,6 +385,29 @@ def corrupted_record(folder, rng):
         file.seek(place)
         byte = file.read(1)[0]
     overwrite(path, place, bytes([byte ^ 1 << rng.randrange(8)]))
+
+
+@case(base="quiet", quick=False)
+def corrupted_last_record(folder, rng):
+    """A flipped bit in the last record, which was written to its end"""
+    path = last_with_records(folder)
+    at, size, _ = records(path)[-1]
+    with open(path, "rb") as file:
+        file.seek(at + size - 2)
+        byte = file.read(1)[0]
+    overwrite(path, at + size - 2, bytes([byte ^ 1]))
+
+
+@case(base="quiet", quick=False)
+def record_inside_a_torn_record(folder, rng):
+    """The data in a torn record looks like the next record"""
+    path = last_with_records(folder)
+    at, size, zxid = records(path)[-1]
+
+    def set_data(data):
+        payload = struct.pack(">qiqqi", 1, 1, zxid + 1, 0, Op.SET_DATA) + set_data_body("/k", data, 99)
+        return struct.pack(">qi", zlib.adler32(payload), len(payload)) + payload + b"B"
+    overwrite(path, at + size, set_data(set_data(b"forged") + b"x" * 20_000)[:8192])
 
 
 def remove_last_log(folder):

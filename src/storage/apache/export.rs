@@ -1,23 +1,29 @@
 //! Exports our folder in Apache's formats: a snapshot, and a log with the records after it.
 //!
-//! A snapshot alone is not enough: Apache can only truncate uncommitted records if they are in its log.
+//! A snapshot alone is not enough: Apache can only truncate uncommitted records if they are in its log. The log
+//! begins with the snapshot's own zxid, because `FileTxnLog.truncate` keeps the first record at or after its target.
 
 use std::io::{self, Write};
 
 use simd_adler32::Adler32;
 use thiserror::Error;
 
+use super::folder::{self, Damage};
+use super::txn_log::{Next, TxnLog};
 use super::write::SnapWriter;
 use super::{snap_file, txn_log};
 use crate::ids::{SessionId, Zxid};
-use crate::storage::disk::Disk;
+use crate::storage::disk::{Disk, DiskError};
 use crate::storage::epochs::{ACCEPTED_NAME, CURRENT_NAME, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::log::LogIndex;
 use crate::storage::recovery::{self, Progress, Recovered};
+use crate::time::WallTime;
 use crate::tree::{Tree, Version};
-use crate::wire::jute::Put;
-use crate::wire::txn::TxnDigest;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::jute::{Put, Reader};
+use crate::wire::op::OpCode;
+use crate::wire::txn::{Txn, TxnDigest, TxnHeader, TxnRecord};
 
 /// Bytes of the snapshot that are buffered before a write.
 const SLICE_LEN: usize = 256 << 10;
@@ -50,6 +56,20 @@ pub enum ExportError {
     },
 }
 
+impl From<DiskError> for ExportError {
+    fn from(error: DiskError) -> Self {
+        Self::Storage(error.into())
+    }
+}
+
+/// Apache's `version-2` in `dataDir` and in `dataLogDir`, from which our data may have been imported.
+pub struct Imported<'a> {
+    /// The folder with the snapshots.
+    pub snapshots: &'a mut dyn Disk,
+    /// The folder with the log.
+    pub logs: &'a mut dyn Disk,
+}
+
 /// Creates the exported files.
 pub trait Target {
     /// Creates a snapshot or epoch file.
@@ -67,7 +87,7 @@ pub struct Exported {
     pub znodes: u64,
     /// Its sessions.
     pub sessions: u64,
-    /// Records in the log.
+    /// Records after the snapshot.
     pub records: u64,
     /// The epochs that the server accepted.
     pub epochs: Epochs,
@@ -80,6 +100,7 @@ pub struct Exported {
 pub fn export(
     disk: &mut dyn Disk,
     how: &recovery::Options,
+    imported: Option<Imported<'_>>,
     target: &mut dyn Target,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Exported, ExportError> {
@@ -92,14 +113,46 @@ pub fn export(
     if how.is_member && epochs.in_doubt {
         return Err(ExportError::InDoubt);
     }
-    let mut exported = Exported {
-        zxid: view.zxid(),
-        znodes: view.node_count() as u64,
-        sessions: sessions.len() as u64,
-        records: 0,
-        epochs,
-    };
+    let (zxid, znodes, digest) = (view.zxid(), view.node_count() as u64, view.digest());
     drop(tree);
+    if how.is_member {
+        write_epochs(target, epochs, zxid)?;
+    }
+    // An import puts uncommitted transactions into our snapshot, where Apache could not truncate them.
+    let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
+        Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
+        None => None,
+    };
+    let records = match copied {
+        Some(records) => records,
+        None => convert(disk, snapshot, how, target, progress)?,
+    };
+    Ok(Exported { zxid, znodes, sessions: sessions.len() as u64, records, epochs })
+}
+
+fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
+    move |error| ExportError::Write { file: file.to_owned(), error }
+}
+
+fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
+    // After a crash during synchronization, the log may be ahead of the current epoch, which Apache refuses. A log with
+    // a transaction of an epoch has that epoch's whole initial history, so the member may claim it.
+    let current = epochs.current.max(last.epoch());
+    for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
+        let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
+        target.snapshot(name).and_then(write).map_err(write_failed(name))?;
+    }
+    Ok(())
+}
+
+/// Writes our snapshot and our log. Returns the number of records after the snapshot.
+fn convert(
+    disk: &mut dyn Disk,
+    snapshot: Option<Zxid>,
+    how: &recovery::Options,
+    target: &mut dyn Target,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<u64, ExportError> {
     let (mut tree, sessions) = match snapshot {
         Some(zxid) => recovery::load(disk, zxid, how, progress)?,
         None => (Tree::new(how.tree), Default::default()),
@@ -107,44 +160,121 @@ pub fn export(
     let version = tree.cut();
     let base = version.zxid();
     let name = format!("snapshot.{:x}", base.0);
-    let failed = |file: &str| {
-        let file = file.to_owned();
-        move |error| ExportError::Write { file, error }
-    };
     target
         .snapshot(&name)
         .and_then(|mut out| write_snapshot(&mut *out, version, sessions.into_iter().collect()))
-        .map_err(failed(&name))?;
+        .map_err(write_failed(&name))?;
     drop(tree);
-    if how.is_member {
-        for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted), (CURRENT_NAME, epochs.current)] {
-            let write =
-                |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
-            target.snapshot(name).and_then(write).map_err(failed(name))?;
-        }
-    }
     let index = LogIndex::read(disk)?;
-    let mut replay = index.replay(base)?;
-    let mut log: Option<(String, Box<dyn Write>)> = None;
+    let has_base = index.reaches_back_to().is_some_and(|zxid| zxid < base);
+    let mut replay = index.replay(if has_base { Zxid(base.0 - 1) } else { base })?;
+    let mut log = LogWriter::create(target, base)?;
     while let Some(piece) = replay.next_piece(disk)? {
-        for record in piece.records().filter(|record| record.zxid > base) {
-            let (name, out) = match &mut log {
-                Some(log) => log,
-                None => {
-                    let name = format!("log.{:x}", record.zxid.0);
-                    let out = target.log(&name).and_then(begin_log).map_err(failed(&name))?;
-                    log.insert((name, out))
-                }
-            };
-            put_record(&mut **out, record.payload).map_err(failed(name))?;
-            exported.records += 1;
-        }
+        piece.records().try_for_each(|record| log.append(record.zxid, record.payload))?;
         replay.recycle(piece);
     }
-    if let Some((name, mut out)) = log {
-        out.flush().map_err(failed(&name))?;
+    log.finish()
+}
+
+/// Copies Apache's snapshot and valid records, if they still yield our state at `last`. Returns the number of records
+/// after the snapshot, or `None` if nothing was written.
+fn copy_imported(
+    Imported { snapshots, logs }: Imported<'_>,
+    (last, digest): (Zxid, u64),
+    how: &recovery::Options,
+    target: &mut dyn Target,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Option<u64>, ExportError> {
+    if !folder::log_end(logs).is_ok_and(|end| end.is_some_and(|end| end.zxid >= last)) {
+        return Ok(None);
     }
-    Ok(exported)
+    let options = folder::Options { tree: how.tree, damage: Damage::CutAt(last), trusts_empty: false };
+    let found = folder::read(snapshots, logs, &options, progress).ok().flatten().filter(|found| {
+        found.doubts.is_empty() && (found.tree.view().zxid(), found.tree.view().digest()) == (last, digest)
+    });
+    let Some((base, name)) = found.and_then(|found| found.snapshot) else { return Ok(None) };
+    copy_snapshot(snapshots, &name, target)?;
+    let mut out = LogWriter::create(target, base)?;
+    let files = folder::logs(logs)?;
+    for (_, name) in &files[files.iter().rposition(|(first, _)| *first <= base).unwrap_or(0)..] {
+        let mut log = TxnLog::open(logs, name)?;
+        loop {
+            match log.next(logs)? {
+                Next::Record(record) => match TxnHeader::decode(&mut Reader::new(record.payload)) {
+                    Ok(header) if header.zxid <= last => out.append(header.zxid, record.payload)?,
+                    _ => break,
+                },
+                Next::Damaged { next: Some(_), .. } => {}
+                _ => break,
+            }
+        }
+        log.close(logs);
+    }
+    out.finish().map(Some)
+}
+
+fn copy_snapshot(disk: &mut dyn Disk, name: &str, target: &mut dyn Target) -> Result<(), ExportError> {
+    let mut out = target.snapshot(name).map_err(write_failed(name))?;
+    let file = disk.open(name)?;
+    let (mut slice, mut offset) = (vec![0; SLICE_LEN], 0);
+    while let len @ 1.. = disk.read(file, offset, &mut slice)? {
+        out.write_all(&slice[..len]).map_err(write_failed(name))?;
+        offset += len as u64;
+    }
+    disk.close(file);
+    out.flush().map_err(write_failed(name))
+}
+
+/// Writes the log for a snapshot, beginning with a record that has the snapshot's zxid.
+struct LogWriter {
+    name: String,
+    out: Box<dyn Write>,
+    /// The snapshot's zxid.
+    base: Zxid,
+    /// The last record written.
+    last: Zxid,
+    /// Records after `base`.
+    records: u64,
+}
+
+impl LogWriter {
+    fn create(target: &mut dyn Target, base: Zxid) -> Result<Self, ExportError> {
+        // No transaction has zxid 0.
+        let name = format!("log.{:x}", base.0.max(1));
+        let out = target.log(&name).and_then(begin_log).map_err(write_failed(&name))?;
+        Ok(Self { name, out, base, last: Zxid::ZERO, records: 0 })
+    }
+
+    /// Ignores records before the snapshot and duplicates.
+    fn append(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), ExportError> {
+        if zxid < self.base || zxid <= self.last {
+            return Ok(());
+        }
+        if zxid > self.base {
+            self.ensure_base()?;
+            self.records += 1;
+        }
+        self.last = zxid;
+        put_record(&mut *self.out, payload).map_err(write_failed(&self.name))
+    }
+
+    /// Writes a failed transaction in place of the snapshot's last one, if that is missing. Apache never replays it.
+    fn ensure_base(&mut self) -> Result<(), ExportError> {
+        if self.last >= self.base {
+            return Ok(());
+        }
+        let header =
+            TxnHeader { session: SessionId(0), cxid: 0, zxid: self.base, time: WallTime(0), op: OpCode::ERROR };
+        let mut payload = Vec::new();
+        TxnRecord { header, txn: Txn::Error { err: ErrorCode(0) }, digest: None }.encode(&mut payload);
+        self.append(self.base, &payload)
+    }
+
+    fn finish(mut self) -> Result<u64, ExportError> {
+        self.ensure_base()?;
+        self.out.flush().map_err(write_failed(&self.name))?;
+        Ok(self.records)
+    }
 }
 
 fn header(magic: &[u8; 4], database: i64) -> Vec<u8> {

@@ -77,6 +77,14 @@ impl Standing {
         self.last() <= other.last() && self.time_ms() <= other.time_ms()
     }
 
+    /// Whether this is the folder `earlier`, perhaps without its log or with other snapshots.
+    fn has_end_of(&self, earlier: &Self) -> bool {
+        match self.log_end {
+            Some(_) => self.log_end == earlier.log_end,
+            None => self.snapshot == earlier.snapshot,
+        }
+    }
+
     /// The current epoch and last zxid, as an election compares them.
     pub fn rank(&self) -> (Epoch, Zxid) {
         (self.current.unwrap_or_else(|| self.last().epoch()), self.last())
@@ -136,9 +144,13 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
             Decision::Apache
         }
         // No Apache server has written since. Files may have been purged.
-        Some(origin) if apache.is_within(&origin.apache) => Decision::Own,
+        Some(origin) if apache.is_within(&origin.apache) && (is_member || apache.has_end_of(&origin.apache)) => {
+            Decision::Own
+        }
         // The states are equal: the power failed before `origin` was saved.
         _ if own.is_end_of(apache) => Decision::Own,
+        // The operator may have restored a backup.
+        Some(origin) if apache.is_within(&origin.apache) => Decision::Unknown,
         // Only Apache's folder has advanced.
         Some(origin) if origin.own == own.zxid && apache.last() >= own.zxid => Decision::Apache,
         _ if is_member && apache.rank() > (own.epochs.current, own.zxid) => Decision::Apache,
@@ -289,6 +301,8 @@ mod tests {
             assert_eq!(decide(&later, Some(&origin), Some(&own(2, 70, 2000))), expected);
             let purged = Standing { log_end: None, ..then };
             assert_eq!(decide(&purged, Some(&origin), Some(&own(2, 10, 1000))), Decision::Own, "files are gone");
+            let expected = if is_member { Decision::Own } else { Decision::Unknown };
+            assert_eq!(decide(&standing(2, 5, 500), Some(&origin), Some(&own(2, 10, 1000))), expected, "a backup");
             // The operator chose ours although Apache's had other data.
             let chosen = Origin { own: OTHER_STATE, ..origin };
             assert_ne!(decide(&later, Some(&chosen), Some(&own(2, 70, 2000))), Decision::Apache);

@@ -6,14 +6,16 @@
 //! preallocated zeros
 //! ```
 //!
-//! Apache does not chain its checksums. So an invalid record counts as corrupted if a valid record follows, and
-//! otherwise as a torn write.
+//! Apache does not chain its checksums. So an invalid record counts as corrupted if it was written to its end or a
+//! valid record follows, and otherwise as a torn write.
+
+use simd_adler32::Adler32;
 
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError, FileId};
 use crate::storage::log::format::is_zero;
-use crate::wire::jute::Reader;
-use crate::wire::txn::TxnHeader;
+use crate::wire::jute::{DecodeError, Reader};
+use crate::wire::txn::{Txn, TxnHeader};
 
 pub(super) const MAGIC: &[u8; 4] = b"ZKLG";
 pub(super) const HEADER_LEN: usize = 16;
@@ -59,12 +61,12 @@ pub enum Next<'a> {
         /// The offset in the file.
         offset: u64,
     },
-    /// A torn write: no valid record follows.
+    /// A torn write: the record is incomplete, and no valid record follows.
     Torn {
         /// Where it begins.
         offset: u64,
     },
-    /// An invalid file header, or a corrupted record that is followed by a valid one.
+    /// An invalid file header, or a corrupted record that is complete or followed by a valid one.
     Damaged {
         /// The offset in the file.
         offset: u64,
@@ -135,15 +137,32 @@ impl TxnLog {
                 Ok(Next::End { offset })
             }
             found => {
-                let what = if let Found::Bad(what) = found { what } else { "zeros in place of a record" };
+                let (what, is_complete) = match found {
+                    Found::Bad(what) => (what, self.skip_bad_record()),
+                    _ => ("zeros in place of a record", false),
+                };
                 let next = self.find_sound(disk)?;
                 self.has_ended = next.is_none();
-                Ok(match next {
-                    Some(_) => Next::Damaged { offset, what, next },
-                    None => Next::Torn { offset },
-                })
+                let is_torn = next.is_none() && !is_complete;
+                Ok(if is_torn { Next::Torn { offset } } else { Next::Damaged { offset, what, next } })
             }
         }
+    }
+
+    /// Moves to the last byte of the invalid record that [`Self::look`] has examined, if its extent is known. Its data
+    /// comes from a client and may look like a record. Returns whether the record was written to its end.
+    fn skip_bad_record(&mut self) -> bool {
+        let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
+        let (sum, Some(len)) = decode_head(head) else { return false };
+        let rest = &rest[..rest.len().min(len + 1)];
+        let is_marked = rest.get(len) == Some(&END);
+        if !begins_like_transaction(rest) {
+            // The corruption may include the length, which must not hide later records.
+            return is_marked;
+        }
+        let real_len = len_by_checksum(rest, sum);
+        self.at += HEAD_LEN + real_len.unwrap_or(rest.len() - 1);
+        is_marked || real_len.is_some()
     }
 
     fn offset(&self) -> u64 {
@@ -190,15 +209,11 @@ impl TxnLog {
             let is_blank = self.buffer[place..].iter().all(|&byte| byte == 0);
             return Ok(if is_blank { Found::Zeros } else { Found::Bad("the file ends within a record") });
         }
-        let head = &self.buffer[place..place + HEAD_LEN];
-        let sum = u64::from_be_bytes(*head.first_chunk().expect("12 bytes"));
-        let len = i32::from_be_bytes(*head[8..].first_chunk().expect("12 bytes"));
-        if (sum, len) == (0, 0) {
+        let head = self.buffer[place..].first_chunk().expect("it was filled");
+        if *head == [0; HEAD_LEN] {
             return Ok(Found::Zeros);
         }
-        let Some(len) = usize::try_from(len).ok().filter(|len| (TxnHeader::LEN..=RECORD_LEN_MAX).contains(len)) else {
-            return Ok(Found::Bad("invalid record length"));
-        };
+        let (sum, Some(len)) = decode_head(head) else { return Ok(Found::Bad("invalid record length")) };
         if !self.fill(disk, place, HEAD_LEN + len + 1)? {
             return Ok(Found::Bad("the file ends within a record"));
         }
@@ -255,4 +270,27 @@ impl TxnLog {
         let payload = &self.buffer[self.at + HEAD_LEN..];
         TxnHeader::decode(&mut Reader::new(payload)).is_ok_and(|header| header.zxid > Zxid::ZERO)
     }
+}
+
+/// Returns a record's checksum, and its length if that is possible.
+fn decode_head(head: &[u8; HEAD_LEN]) -> (u64, Option<usize>) {
+    let sum = u64::from_be_bytes(*head.first_chunk().expect("12 bytes"));
+    let len = i32::from_be_bytes(*head.last_chunk().expect("12 bytes"));
+    (sum, usize::try_from(len).ok().filter(|len| (TxnHeader::LEN..=RECORD_LEN_MAX).contains(len)))
+}
+
+/// Whether `bytes` begin with a header that has a zxid and a known type.
+fn begins_like_transaction(bytes: &[u8]) -> bool {
+    let is_known = |op| !matches!(Txn::decode(op, &mut Reader::new(&[])), Err(DecodeError::BadType(_)));
+    TxnHeader::decode(&mut Reader::new(bytes)).is_ok_and(|header| header.zxid > Zxid::ZERO && is_known(header.op))
+}
+
+/// Finds the length of a record whose length field is corrupted: the end marker before which the checksum matches.
+fn len_by_checksum(bytes: &[u8], sum: u64) -> Option<usize> {
+    let (mut running, mut summed) = (Adler32::new(), 0);
+    (0..bytes.len()).filter(|&at| bytes[at] == END).find(|&at| {
+        running.write(&bytes[summed..at]);
+        summed = at;
+        u64::from(running.finish()) == sum
+    })
 }

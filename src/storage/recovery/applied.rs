@@ -43,8 +43,8 @@ impl Applied {
         Ok(())
     }
 
-    /// Applies `record`, which was decoded from `payload`.
-    pub(in crate::storage) fn transaction(&mut self, record: &TxnRecord<'_>, payload: &[u8]) {
+    /// Applies `record`, which was decoded from `payload`. Returns whether its digest matches, if it was compared.
+    pub(in crate::storage) fn transaction(&mut self, record: &TxnRecord<'_>, payload: &[u8]) -> Option<bool> {
         self.changes.clear();
         self.tree.apply(&record.header, &record.txn, &mut self.changes);
         match record.txn {
@@ -57,17 +57,16 @@ impl Applied {
             _ => {}
         }
         self.transactions += 1;
-        if let Some(digest) = record.digest
-            && digest.version == TxnDigest::VERSION
-            && self.tree.options().digest_enabled
-            && record.header.zxid >= self.compares_from
-            && digest.tree != self.tree.view().digest()
-        {
+        let is_compared = self.tree.options().digest_enabled && record.header.zxid >= self.compares_from;
+        let digest = record.digest.filter(|digest| is_compared && digest.version == TxnDigest::VERSION);
+        let matches = digest.map(|digest| digest.tree == self.tree.view().digest());
+        if matches == Some(false) {
             let (count, first) = self.digest_mismatches;
             self.digest_mismatches = (count + 1, first.or(Some(record.header.zxid)));
         }
         if let Some(change) = KeyChange::of_record(payload) {
             self.tree.change_session_key(change);
         }
+        matches
     }
 }

@@ -1,3 +1,5 @@
+mod histories;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -62,12 +64,22 @@ fn ours() -> SimDisk {
 fn exported(disk: &mut SimDisk) -> (Exported, BTreeMap<String, Vec<u8>>) {
     let how = recovery::Options { is_member: true, threads: 0, ..recovery::Options::default() };
     let mut memory = Memory::default();
-    let exported = export(disk, &how, &mut memory, &mut |_| {}).expect("a sound folder");
+    let exported = export(disk, &how, None, &mut memory, &mut |_| {}).expect("a sound folder");
     let files = memory.0.borrow().clone();
     (exported, files)
 }
 
-fn read_files(files: &BTreeMap<String, Vec<u8>>, damage: Damage) -> Result<Option<Found>, StorageError> {
+/// An export without the log's first record, which the snapshot contains.
+fn apache_files() -> BTreeMap<String, Vec<u8>> {
+    let (_, mut files) = exported(&mut ours());
+    let mut log = files.remove("log.5").expect("it is there");
+    let len = i32::from_be_bytes(*log[24..].first_chunk().expect("a length")) as usize;
+    log.drain(16..16 + 13 + len);
+    files.insert("log.6".to_owned(), log);
+    files
+}
+
+fn read_files(files: &BTreeMap<String, Vec<u8>>, damage: Damage) -> Result<Option<Found>, ReadError> {
     let mut disk = SimDisk::with_files(files.clone());
     let mut same = SimDisk::with_files(files.clone());
     read(&mut disk, &mut same, &Options { damage, ..Options::default() }, &mut |_| {})
@@ -84,7 +96,9 @@ fn an_export_is_read_back() {
     let (exported, files) = exported(&mut disk);
     assert_eq!((exported.zxid, exported.records), (before.tree.view().zxid(), 3));
     let names: Vec<_> = files.keys().map(String::as_str).collect();
-    assert_eq!(names, ["acceptedEpoch", "currentEpoch", "log.6", "snapshot.5"]);
+    assert_eq!(names, ["acceptedEpoch", "currentEpoch", "log.5", "snapshot.5"]);
+    let first = TxnRecord::decode(&files["log.5"][28..]).expect("a transaction").header;
+    assert_eq!((first.zxid, first.op), (Zxid(5), OpCode::DELETE), "Apache can truncate to the snapshot");
     let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
     assert_eq!(digest(&found), (before.tree.view().zxid(), before.tree.view().digest()));
     assert_eq!((found.transactions, found.digest_mismatches, found.doubts.len()), (3, (0, None), 0));
@@ -92,7 +106,7 @@ fn an_export_is_read_back() {
 
 #[test]
 fn a_log_that_was_cut_off_anywhere_gives_the_records_before() {
-    let (_, files) = exported(&mut ours());
+    let files = apache_files();
     let log = &files["log.6"];
     let mut seen = Vec::new();
     for len in 0..=log.len() {
@@ -109,7 +123,7 @@ fn a_log_that_was_cut_off_anywhere_gives_the_records_before() {
 
 #[test]
 fn damage_before_valid_records_is_refused_reported_or_cut() {
-    let (_, files) = exported(&mut ours());
+    let files = apache_files();
     let first_len =
         HEADER + 12 + i32::from_be_bytes(*files["log.6"][HEADER + 8..].first_chunk().expect("a length")) as usize + 1;
     const HEADER: usize = 16;
@@ -118,7 +132,8 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
         files.get_mut("log.6").expect("it is there")[place] ^= 0x10;
         let error = read_files(&files, Damage::Refuse).map(|_| ()).expect_err("sound records follow");
         assert!(
-            matches!(&error, StorageError::Damaged { file, offset: 16, .. } if file == "log.6"),
+            matches!(&error, ReadError::DamagedLog { damage: StorageError::Damaged { file, offset: 16, .. }, last: Zxid(5) }
+                if file == "log.6"),
             "{place}: {error}"
         );
         let found = read_files(&files, Damage::StopBefore).expect("others have the rest").expect("data");
@@ -126,18 +141,21 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
         let found = read_files(&files, Damage::CutAt(Zxid(5))).expect("it lies behind").expect("data");
         assert_eq!((digest(&found).0, found.dropped), (Zxid(5), 2), "{place}");
     }
-    // The last record is the end of the log: nobody can tell damage from a torn write.
+    // The last record has its end marker, so it may have been acknowledged.
     let mut last = files.clone();
     let log = last.get_mut("log.6").expect("it is there");
     let at = log.len() - 3;
     log[at] ^= 1;
-    assert_eq!(read_files(&last, Damage::Refuse).expect("torn").expect("data").transactions, 2);
+    assert!(matches!(read_files(&last, Damage::Refuse), Err(ReadError::DamagedLog { last: Zxid(7), .. })));
+    let found = read_files(&last, Damage::StopBefore).expect("others have the rest").expect("data");
+    assert_eq!((found.transactions, found.doubts.len()), (2, 1));
+    assert_eq!(read_files(&last, Damage::CutAt(Zxid(7))).expect("accepted").expect("data").transactions, 2);
 }
 
 #[test]
 fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
     const DIGEST_PART_LEN: usize = 20 + 13;
-    let (_, files) = exported(&mut ours());
+    let files = apache_files();
     let len = files["snapshot.5"].len();
     for place in (0..len).step_by(7).chain(len - 60..len) {
         let mut damaged = files.clone();
@@ -152,13 +170,13 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
     }
     let mut none = files.clone();
     none.remove("snapshot.5");
-    assert!(matches!(read_files(&none, Damage::Refuse), Err(StorageError::Missing { .. })));
+    assert!(matches!(read_files(&none, Damage::Refuse), Err(ReadError::Storage(StorageError::Missing { .. }))));
     assert!(read_files(&BTreeMap::new(), Damage::Refuse).expect("nothing").is_none());
 }
 
 #[test]
 fn a_gap_in_the_log_is_reported() {
-    let (_, files) = exported(&mut ours());
+    let files = apache_files();
     let mut gap = files.clone();
     let log = gap.get_mut("log.6").expect("it is there");
     let len = i32::from_be_bytes(*log[24..].first_chunk().expect("a length")) as usize;

@@ -1,0 +1,168 @@
+//! File system operations of import and export: names, owners, permissions, and the replacement of `version-2`.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+
+use crate::config::{APACHE_FOLDER, FOLDER};
+use crate::ids::Zxid;
+use crate::rt::exchange::exchange;
+use crate::storage::apache::export::Target;
+
+/// Appends a number to `name` if it already exists.
+pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
+    let numbered = (2..).map(|number| parent.join(format!("{name}.{number}")));
+    let mut names = std::iter::once(parent.join(name)).chain(numbered);
+    names.find(|path| !path.exists()).expect("there is always another number")
+}
+
+/// If root owns `path`, changes its owner to that of `like`. Does nothing without the permission.
+pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.uid() != 0 {
+        return Ok(());
+    }
+    let owner = fs::metadata(like)?;
+    match lchown(path, Some(owner.uid()), Some(owner.gid())) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        result => result,
+    }
+}
+
+/// Closes `folder` to the group and to other users, unless they may read the data in `like`. Does nothing if `like`
+/// does not exist.
+pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
+    const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
+    const READ: u32 = 0o444;
+    if !like.exists() {
+        return Ok(());
+    }
+    let mut denied = !fs::metadata(like)?.mode() & 0o077;
+    for entry in fs::read_dir(like)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if ["snapshot.", "log."].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            let mode = fs::metadata(entry.path())?.mode();
+            denied |= GROUP_AND_OTHERS.iter().filter(|&class| mode & class & READ == 0).sum::<u32>();
+        }
+    }
+    match fs::metadata(folder)?.mode() {
+        mode if mode & denied == 0 => Ok(()),
+        mode => fs::set_permissions(folder, Permissions::from_mode(mode & !denied)),
+    }
+}
+
+/// The `version-2.new` folders in which an export is built.
+pub(super) struct NewFolders {
+    /// For snapshots and for the log, or one for both.
+    pub(super) folders: Vec<PathBuf>,
+}
+
+impl NewFolders {
+    pub(super) fn make(data_dir: &Path, data_log_dir: &Path) -> io::Result<Self> {
+        // One may be a symbolic link to the other.
+        let mut folders = vec![data_dir.canonicalize()?, data_log_dir.canonicalize()?];
+        folders.dedup();
+        for folder in &mut folders {
+            folder.push(format!("{APACHE_FOLDER}.new"));
+            match fs::remove_dir_all(&folder) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => create_folder(folder)?,
+            }
+            for like in [FOLDER, APACHE_FOLDER] {
+                restrict_like(folder, &folder.with_file_name(like))?;
+            }
+        }
+        Ok(Self { folders })
+    }
+
+    /// Removes the folders that were not moved into place.
+    pub(super) fn remove(&self) {
+        for folder in &self.folders {
+            let _ = folder.canonicalize().and_then(fs::remove_dir_all);
+            let _ = fs::remove_file(folder);
+        }
+    }
+}
+
+/// Creates `folder`. If `version-2` is a symbolic link, `folder` becomes a link to a new folder next to its target, so
+/// that the data stays on the device that the operator chose.
+fn create_folder(folder: &Path) -> io::Result<()> {
+    let place = folder.with_file_name(APACHE_FOLDER);
+    if place.is_symlink() {
+        match create_sibling(&place) {
+            Ok(sibling) => return symlink(sibling, folder),
+            Err(error) => tracing::warn!(
+                target: "import",
+                link = %place.display(), %error, "cannot export next to the link's target, replacing the link with a folder"
+            ),
+        }
+    }
+    fs::create_dir(folder)
+}
+
+/// Durably creates a folder next to the target of `link`.
+fn create_sibling(link: &Path) -> io::Result<PathBuf> {
+    let target = link.canonicalize()?;
+    let parent = target.parent().unwrap_or(&target);
+    if fs::metadata(parent)?.dev() != fs::metadata(&target)?.dev() {
+        return Err(io::Error::other("the target is a mount point"));
+    }
+    let sibling = free_name(parent, &format!("{APACHE_FOLDER}.exported"));
+    fs::create_dir(&sibling)?;
+    File::open(parent)?.sync_all()?;
+    Ok(sibling)
+}
+
+/// Creates a file that is no more accessible than its folder.
+fn create(folder: &Path, name: &str) -> io::Result<Box<dyn Write>> {
+    let mode = fs::metadata(folder)?.mode() & 0o666;
+    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(folder.join(name))?;
+    Ok(Box::new(BufWriter::with_capacity(1 << 20, file)))
+}
+
+impl Target for NewFolders {
+    fn snapshot(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
+        create(&self.folders[0], name)
+    }
+
+    fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
+        create(self.folders.last().expect("there is at least one"), name)
+    }
+}
+
+/// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
+///
+/// Apache must not start from a partial export after a power cut, and it refuses a log without snapshots. So with a
+/// separate `dataLogDir`, the old snapshots are moved first and the new ones last.
+pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
+    for folder in folders {
+        let own = folder.with_file_name(FOLDER);
+        for entry in fs::read_dir(folder)? {
+            let path = entry?.path();
+            give(&path, &own)?;
+            File::open(&path)?.sync_all()?;
+        }
+        give(&folder.canonicalize()?, &own)?;
+        File::open(folder)?.sync_all()?;
+    }
+    let old_name = format!("{APACHE_FOLDER}.until-{:x}", last.0);
+    let places: Vec<_> = folders.iter().map(|folder| folder.with_file_name(APACHE_FOLDER)).collect();
+    let sync = |place: &Path| File::open(place.parent().expect("it is in one"))?.sync_all();
+    if folders.len() > 1 && places[0].exists() {
+        fs::rename(&places[0], free_name(places[0].parent().expect("it is in one"), &old_name))?;
+        sync(&places[0])?;
+    }
+    for (folder, place) in folders.iter().zip(&places).rev() {
+        if place.exists() {
+            // The old data must never be named `version-2.new`: the next export deletes that folder.
+            let kept = free_name(place.parent().expect("it is in one"), &old_name);
+            fs::rename(folder, &kept)?;
+            exchange(&kept, place)?;
+        } else {
+            fs::rename(folder, place)?;
+        }
+        sync(place)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! The reasons to refuse Apache's data folder.
+
+use thiserror::Error;
+
+use crate::ids::Zxid;
+use crate::storage::disk::DiskError;
+use crate::storage::error::StorageError;
+
+/// Why a folder cannot be imported.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum ReadError {
+    /// A required file is unreadable, corrupted or missing.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// A corrupted record loses transactions.
+    #[error("{damage}")]
+    DamagedLog {
+        /// Names file and offset.
+        damage: StorageError,
+        /// The last transaction before the damage.
+        last: Zxid,
+    },
+    /// The zxid to cut at is before all snapshots.
+    #[error("cannot cut at {cut}: the oldest snapshot already has the transactions up to {oldest}")]
+    CutTooEarly {
+        /// The requested zxid.
+        cut: Zxid,
+        /// The zxid of the oldest snapshot.
+        oldest: Zxid,
+    },
+    /// Without extended types, TTL znodes look like ephemerals of lost sessions.
+    #[error("the data has {0} TTL znodes, which would be deleted because extendedTypesEnabled is not set")]
+    TtlDisabled(usize),
+    /// No earlier state of a member is known to be right, so later transactions from the leader cannot repair it.
+    #[error("the tree matches no digest in the log: this member may have diverged from its ensemble")]
+    Diverged {
+        /// The last transaction.
+        last: Zxid,
+    },
+}
+
+impl From<DiskError> for ReadError {
+    fn from(error: DiskError) -> Self {
+        Self::Storage(error.into())
+    }
+}

@@ -1,0 +1,219 @@
+//! Applies Apache's log files to a snapshot, and decides which damage loses transactions.
+
+use super::error::ReadError;
+use crate::ids::Zxid;
+use crate::storage::apache::txn_log::{HEADER_LEN, LogRecord, Next, TxnLog};
+use crate::storage::disk::Disk;
+use crate::storage::error::StorageError;
+use crate::storage::recovery::{Applied, Progress};
+use crate::wire::jute::Reader;
+use crate::wire::txn::{TxnHeader, TxnRecord};
+
+/// How to handle a corrupted record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Damage {
+    /// Return an error.
+    #[default]
+    Refuse,
+    /// Stop before it, and also before a gap in the log or one that the digests reveal. The leader has the rest.
+    StopBefore,
+    /// Discard all transactions after this zxid. Earlier corruption is an error.
+    CutAt(Zxid),
+}
+
+/// Whether `zxid` can be the next transaction after `last`. A new epoch begins with 1, and every transaction is logged.
+pub fn follows(last: Zxid, zxid: Zxid) -> bool {
+    zxid.0 == last.0 + 1 || zxid.epoch() > last.epoch() && zxid.counter() == 1
+}
+
+/// How the tree compared with the digests in the log. A digest covers the whole tree, so a match makes earlier
+/// mismatches harmless.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Digests {
+    /// The last transaction whose digest matched.
+    pub(super) matched: Option<Zxid>,
+    /// The result of the last comparison.
+    pub(super) last_matches: Option<bool>,
+}
+
+/// The state of the log replay.
+pub(super) struct Replay {
+    pub(super) applied: Applied,
+    pub(super) dropped: u64,
+    pub(super) doubts: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    /// Files from which a transaction was applied.
+    pub(super) files_read: usize,
+    pub(super) digests: Digests,
+    /// The last zxid before the first gap.
+    pub(super) gap: Option<Zxid>,
+    /// The zxid of a damaged snapshot, until that transaction is applied.
+    pub(super) awaited: Option<Zxid>,
+    damage: Damage,
+    /// All further records are dropped.
+    is_cut: bool,
+    /// A corrupted record. It is harmless if the next valid record leaves no gap: it was a torn write, or the snapshot
+    /// contains it.
+    suspect: Option<Suspect>,
+}
+
+/// See [`Replay::suspect`].
+struct Suspect {
+    damage: StorageError,
+    /// The record is incomplete and the last of its file. The server may have been killed, and continued in a new epoch.
+    is_torn: bool,
+}
+
+impl Replay {
+    pub(super) fn new(applied: Applied, damage: Damage, awaited: Option<Zxid>) -> Self {
+        Self {
+            applied,
+            dropped: 0,
+            doubts: Vec::new(),
+            warnings: Vec::new(),
+            files_read: 0,
+            digests: Digests::default(),
+            gap: None,
+            awaited,
+            damage,
+            is_cut: false,
+            suspect: None,
+        }
+    }
+
+    /// Replays `files`, which are given with their first zxids in ascending order.
+    pub(super) fn run(
+        &mut self,
+        disk: &mut dyn Disk,
+        files: &[(Zxid, String)],
+        progress: &mut dyn FnMut(Progress),
+    ) -> Result<(), ReadError> {
+        let from = self.last();
+        for (index, (first, name)) in files.iter().enumerate() {
+            // Skip this file: the next one already begins at or before the first transaction needed.
+            if files.get(index + 1).is_some_and(|(next, _)| next.0 <= from.0 + 1) {
+                continue;
+            }
+            let (before, segments_left) = (self.applied.transactions, files.len() - index - 1);
+            let mut tell = |zxid, transactions| progress(Progress::Log { zxid, transactions, segments_left });
+            let mut log = TxnLog::open(disk, name)?;
+            let result = self.file(disk, &mut log, *first, &mut tell);
+            log.close(disk);
+            result?;
+            self.files_read += usize::from(self.applied.transactions > before);
+        }
+        match self.suspect.take() {
+            Some(Suspect { damage, is_torn: false }) => self.damaged(damage),
+            _ => Ok(()),
+        }
+    }
+
+    fn last(&self) -> Zxid {
+        self.applied.tree.view().zxid()
+    }
+
+    fn file(
+        &mut self,
+        disk: &mut dyn Disk,
+        log: &mut TxnLog,
+        first: Zxid,
+        progress: &mut dyn FnMut(Zxid, u64),
+    ) -> Result<(), ReadError> {
+        let name = log.name().to_owned();
+        // The lowest zxid that the next record can have.
+        let mut lowest = first;
+        loop {
+            match log.next(disk)? {
+                Next::Record(record) => {
+                    lowest = Zxid(self.record(&name, record)?.0.saturating_add(1));
+                    if self.applied.transactions.is_multiple_of(1024) {
+                        progress(self.last(), self.applied.transactions);
+                    }
+                }
+                Next::End { .. } => return Ok(()),
+                Next::Torn { offset } => {
+                    self.warnings.push(format!("{name}: dropped an incomplete record at offset {offset}"));
+                    let damage = StorageError::damaged(&name, offset, "corrupted record");
+                    self.suspect.get_or_insert(Suspect { damage, is_torn: true });
+                    return Ok(());
+                }
+                Next::Damaged { offset, what, next } => {
+                    let damage = StorageError::damaged(&name, offset, what);
+                    if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
+                        // The record is needed. If the next one claims its zxid, that one is a client's data.
+                        self.damaged(damage)?;
+                    } else {
+                        self.suspect = Some(Suspect { damage, is_torn: false });
+                    }
+                    if next.is_none() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles corruption that loses transactions.
+    fn damaged(&mut self, damage: StorageError) -> Result<(), ReadError> {
+        let last = self.last();
+        match self.damage {
+            // The corruption is after the cut.
+            _ if self.is_cut => {}
+            Damage::CutAt(cut) if last >= cut => {}
+            Damage::Refuse | Damage::CutAt(_) => return Err(ReadError::DamagedLog { damage, last }),
+            Damage::StopBefore => self.doubts.push(damage.to_string()),
+        }
+        self.is_cut = true;
+        Ok(())
+    }
+
+    /// Applies, skips or drops a record. Returns its zxid.
+    fn record(&mut self, name: &str, record: LogRecord<'_>) -> Result<Zxid, ReadError> {
+        let last = self.last();
+        let undecodable = |error| {
+            StorageError::damaged(name, record.offset, format!("the record after {last} cannot be decoded: {error}"))
+        };
+        let zxid = match TxnHeader::decode(&mut Reader::new(record.payload)) {
+            Ok(header) => header.zxid,
+            Err(error) => return self.damaged(undecodable(error)).map(|()| last),
+        };
+        let suspect = self.suspect.take();
+        if zxid <= last {
+            return Ok(zxid);
+        }
+        self.is_cut |= matches!(self.damage, Damage::CutAt(cut) if zxid > cut);
+        let follows = follows(last, zxid);
+        if let Some(Suspect { damage, is_torn }) = suspect
+            && !(zxid.0 == last.0 + 1 || is_torn && follows)
+        {
+            self.damaged(damage)?;
+        }
+        if self.is_cut {
+            self.dropped += 1;
+            return Ok(zxid);
+        }
+        let txn = match TxnRecord::decode(record.payload) {
+            Ok(txn) => txn,
+            Err(error) => {
+                self.dropped += 1;
+                return self.damaged(undecodable(error)).map(|()| zxid);
+            }
+        };
+        if !follows {
+            self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
+            if self.damage == Damage::StopBefore {
+                // The leader only sends transactions after a member's last zxid, so it would never fill the gap.
+                self.is_cut = true;
+                self.dropped += 1;
+                return Ok(zxid);
+            }
+            self.gap = self.gap.or(Some(last));
+        }
+        if let Some(matches) = self.applied.transaction(&txn, record.payload) {
+            let matched = matches.then_some(zxid).or(self.digests.matched);
+            self.digests = Digests { matched, last_matches: Some(matches) };
+        }
+        self.awaited.take_if(|awaited| *awaited == zxid);
+        Ok(zxid)
+    }
+}
