@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::env_file::{self, Variables};
-use super::error::Place;
+use super::error::{ConfigError, ErrorKind, Location};
 use super::notices::{Notice, NoticeKind};
 
 /// The variables of the environment, in the order in which `zkServer.sh` joins them.
@@ -64,6 +64,10 @@ const FILE_ONLY: &[&str] = &[
     "version",
 ];
 
+/// Keys that keep clients out, each with the value that turns this protection off.
+const PROTECTIONS: &[(&str, &str)] =
+    &[("sessionRequireClientSASLAuth", "false"), ("enforce.auth.enabled", "false"), ("allowSaslFailedClients", "true")];
+
 /// Properties of Apache's loggers begin with one of these.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
 
@@ -99,7 +103,7 @@ impl Flags {
                         notices.extend(problem_text(&env_file::assign(&text, &mut variables)).map(|text| Notice {
                             kind: NoticeKind::Different,
                             key: String::new(),
-                            place: Some(Place::File(path.clone())),
+                            place: Some(Location::File(path.clone())),
                             text,
                         }));
                         scripts.push((path, text));
@@ -108,7 +112,7 @@ impl Flags {
                     Err(error) => notices.push(Notice {
                         kind: NoticeKind::Different,
                         key: String::new(),
-                        place: Some(Place::File(path)),
+                        place: Some(Location::File(path)),
                         text: format!("cannot be read, its flags are ignored: {error}"),
                     }),
                 }
@@ -120,21 +124,42 @@ impl Flags {
     }
 
     /// Keys and values, in order, with their places.
-    pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str, Place)> {
+    pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str, Location)> {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    fn place(&self, flag: &str) -> Place {
+    /// Checks that no protection is lost with a part of a script that needs a shell. `is_set` tells whether a key has
+    /// a value from any source.
+    pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
+        for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
+            let flag = format!("-Dzookeeper.{key}=");
+            let turns_on = |line: &str| {
+                let code = line.split(" #").next().unwrap_or(line).trim_start();
+                !code.starts_with('#') && code.split_once(&flag).is_some_and(|(_, value)| !value.starts_with(off))
+            };
+            for (file, text) in &self.scripts {
+                if let Some(index) = text.lines().position(turns_on) {
+                    let problem = "this flag protects the data, but only a shell could tell whether it applies";
+                    let error =
+                        ConfigError::new(ErrorKind::Unprotected, problem, "set the key to true or false in zoo.cfg");
+                    return Err(error.key(*key).at(Some(Location::Line { file: file.clone(), line: index + 1 })));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn place(&self, flag: &str) -> Location {
         if self.environment.split_ascii_whitespace().any(|own| own == flag) {
-            return Place::Environment;
+            return Location::Environment;
         }
         let name = flag.split('=').next().unwrap_or(flag);
         let has_it = |line: &str| line.contains(name) && !line.trim_start().starts_with('#');
         let found = self.scripts.iter().rev().find_map(|(file, text)| {
             let line = text.lines().position(has_it)? + 1;
-            Some(Place::Line { file: file.clone(), line })
+            Some(Location::Line { file: file.clone(), line })
         });
-        found.unwrap_or(Place::Environment)
+        found.unwrap_or(Location::Environment)
     }
 
     /// Notices about JVM monitoring that is configured but cannot work here.
@@ -160,8 +185,8 @@ impl Flags {
 }
 
 fn join(variables: &Variables) -> String {
-    let flags: Vec<_> = VARIABLES.iter().filter_map(|name| variables.get(*name)).map(String::as_str).collect();
-    flags.join(" ")
+    let flags = VARIABLES.iter().filter_map(|name| variables.get(*name)).flat_map(|text| text.split_ascii_whitespace());
+    flags.filter(|flag| !flag.contains(env_file::UNKNOWN)).collect::<Vec<_>>().join(" ")
 }
 
 /// The notice for a script that could only partly be evaluated.
@@ -175,7 +200,7 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
             ("lines", "are not plain assignments")
         };
         parts.push(format!(
-            "{these} {} {are} and did not run: set those flags in SERVER_JVMFLAGS or zoo.cfg",
+            "{these} {} {are}, so flags that need a shell are ignored: set them in SERVER_JVMFLAGS or zoo.cfg",
             lines.join(", ")
         ));
     }
@@ -244,21 +269,44 @@ mod tests {
         let mut notices = Vec::new();
         let flags = Flags::read(&environment, Some(folder.path()), &mut notices);
         let jaas = path("jaas.conf").display().to_string();
-        let line = |name: &str, line| Place::Line { file: path(name), line };
+        let line = |name: &str, line| Location::Line { file: path(name), line };
         let found: Vec<_> = flags.settings().collect();
         assert_eq!(
             found,
             [
-                ("snapCount", "6", Place::Environment),
+                ("snapCount", "6", Location::Environment),
                 ("snapCount", "7", line("java.env", 2)),
                 ("jute.maxbuffer", "5", line("zookeeper-env.sh", 1)),
                 ("java.security.auth.login.config", jaas.as_str(), line("java.env", 3)),
             ]
         );
         let places: Vec<_> = notices.iter().map(|notice| notice.place.clone()).collect();
-        assert_eq!(places, [Some(Place::File(path("zookeeper-env.sh"))), Some(line("java.env", 3))]);
+        assert_eq!(places, [Some(Location::File(path("zookeeper-env.sh"))), Some(line("java.env", 3))]);
         assert!(notices[0].text.starts_with("line 2 is not a plain assignment"), "{}", notices[0].text);
         assert!(notices[1].key == "-javaagent" && notices[1].text.contains("mntr"), "{notices:?}");
+    }
+
+    #[test]
+    fn a_protection_is_never_lost_with_a_line_that_needs_a_shell() {
+        let flag = "-Dzookeeper.sessionRequireClientSASLAuth";
+        for (script, applies, is_refused) in [
+            (
+                format!("JVMFLAGS=\"-Xloggc:/gc-$(date \"+%s %N\").log -Djute.maxbuffer=`cat x` {flag}=true\""),
+                true,
+                false,
+            ),
+            (format!("JVMFLAGS={flag}=$(cat x)"), false, true),
+            (format!("if true; then\n JVMFLAGS={flag}=true\nfi"), false, true),
+            (format!("if true; then\n JVMFLAGS={flag}=false\nfi"), false, false),
+            (format!("# JVMFLAGS={flag}=true"), false, false),
+        ] {
+            let folder = tempfile::tempdir().expect("a folder");
+            fs::write(folder.path().join("java.env"), &script).expect("written");
+            let flags = Flags::read(&Variables::new(), Some(folder.path()), &mut Vec::new());
+            assert_eq!(flags.settings().count(), usize::from(applies), "{script}");
+            assert_eq!(flags.check_protections(|_| applies).is_err(), is_refused, "{script}");
+            assert!(flags.check_protections(|_| true).is_ok(), "zoo.cfg decides");
+        }
     }
 
     #[test]

@@ -87,7 +87,7 @@ fn torn_writes_leave_all_data_or_none() {
             apache,
         };
         let empty = recovery::recover(disk, &recovery::Options::default(), &mut |_| {})?;
-        install(disk, import, &empty.tail, small_segments().core, log_ids, &mut || {})
+        install(disk, import, &empty.log, small_segments().core, log_ids, &mut || {})
     };
     for seed in 0.. {
         let mut disk = SimDisk::new(seed);

@@ -157,7 +157,7 @@ fn convert(
         Some(zxid) => recovery::load(disk, zxid, how, progress)?,
         None => (Tree::new(how.tree), Default::default()),
     };
-    let version = tree.cut();
+    let version = tree.create_version();
     let base = version.zxid();
     let name = format!("snapshot.{:x}", base.0);
     target
