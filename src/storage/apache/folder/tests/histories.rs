@@ -34,7 +34,7 @@ impl History {
     /// Saves the tree. The snapshot is fuzzy if `name` is before the last transaction.
     fn snapshot(&mut self, name: Zxid) -> &mut Self {
         let file = self.files.entry(format!("snapshot.{:x}", name.0)).or_default();
-        write_snapshot(file, self.tree.cut(), Vec::new()).expect("written");
+        write_snapshot(file, self.tree.create_version(), Vec::new()).expect("written");
         self
     }
 
@@ -178,9 +178,9 @@ fn an_export_after_an_import_leaves_records_to_truncate() {
     let import = Import { found: history.found(Damage::StopBefore), epochs, apache };
     let mut disk = SimDisk::new(1);
     let empty = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("empty");
-    let mut options = StorageOptions::new(0x5eed).core;
+    let mut options = DurableTreeOptions::new(0x5eed).core;
     (options.segment_len, options.record_len_max) = (1 << 20, 64 << 10);
-    install(&mut disk, import, &empty.tail, options, [1, 2], &mut || {}).expect("installed");
+    install(&mut disk, import, &empty.log, options, [1, 2], &mut || {}).expect("installed");
 
     let how = recovery::Options { is_member: true, threads: 0, ..recovery::Options::default() };
     let mut memory = Memory::default();
