@@ -48,6 +48,11 @@ pub(super) fn assign(script: &str, variables: &mut Variables) -> Problems {
     problems
 }
 
+/// Whether the script has more than plain assignments.
+pub(super) fn needs_shell(script: &str) -> bool {
+    !assign(script, &mut Variables::new()).lines.is_empty()
+}
+
 fn is_function(words: &[Word]) -> bool {
     words.len() > 1 && words.last().is_some_and(|word| word.text == "{")
 }

@@ -137,7 +137,7 @@ impl Flags {
                 let code = line.split(" #").next().unwrap_or(line).trim_start();
                 !code.starts_with('#') && code.split_once(&flag).is_some_and(|(_, value)| !value.starts_with(off))
             };
-            for (file, text) in &self.scripts {
+            for (file, text) in self.scripts.iter().filter(|(_, text)| env_file::needs_shell(text)) {
                 if let Some(index) = text.lines().position(turns_on) {
                     let problem = "this flag protects the data, but only a shell could tell whether it applies";
                     let error =
@@ -298,7 +298,8 @@ mod tests {
             (format!("JVMFLAGS={flag}=$(cat x)"), false, true),
             (format!("if true; then\n JVMFLAGS={flag}=true\nfi"), false, true),
             (format!("if true; then\n JVMFLAGS={flag}=false\nfi"), false, false),
-            (format!("# JVMFLAGS={flag}=true"), false, false),
+            (format!("ulimit -n 9\n# JVMFLAGS={flag}=true"), false, false),
+            (format!("UNUSED={flag}=true"), false, false),
         ] {
             let folder = tempfile::tempdir().expect("a folder");
             fs::write(folder.path().join("java.env"), &script).expect("written");

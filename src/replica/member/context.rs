@@ -23,14 +23,23 @@ pub(crate) type Step = Result<(), StepDown>;
 #[must_use]
 pub(crate) struct StepDown {
     /// The reason, for the log.
-    pub(super) why: String,
+    why: String,
     /// A connection whose request was not accepted because of this. It is closed after the change of role.
-    pub(super) rejected: Option<ConnectionId>,
+    rejected: Option<ConnectionId>,
 }
 
 impl StepDown {
     pub(super) fn because(why: impl Into<String>) -> Self {
         Self { why: why.into(), rejected: None }
+    }
+
+    pub(super) fn rejecting(self, rejected: Option<ConnectionId>) -> Self {
+        Self { rejected, ..self }
+    }
+
+    /// The reason and the rejected connection.
+    pub(super) fn into_parts(self) -> (String, Option<ConnectionId>) {
+        (self.why, self.rejected)
     }
 }
 

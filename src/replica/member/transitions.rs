@@ -75,7 +75,8 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
 
 /// Stops leading or following. Committed transactions stay. Uncommitted ones remain in the log, and the next leader may
 /// commit them.
-pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, StepDown { why, rejected }: StepDown) {
+pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDown) {
+    let (why, rejected) = decision.into_parts();
     let had_clients = role.standing() != Standing::Looking;
     let next = match cx.handover.designated() {
         Some(leader) => format!("server {} is the leader without an election", leader.0),

@@ -7,12 +7,12 @@ use foldhash::fast::FixedState;
 
 use super::waiting::{Waiting, WaitingLines};
 use crate::ids::SessionId;
-use crate::pipeline::{Awaiting, CONFIG_PATH, Followed, LearnerReopened, Route, answer_of, begins_end};
+use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Route, begins_end};
 use crate::replica::batch::ReplyKind;
 use crate::replica::core::{Core, clients, request_of};
 use crate::replica::message::{Connect, ConnectionId, Write};
 use crate::wire::error_code::ErrorCode;
-use crate::wire::header::{ReplyHeader, Xid};
+use crate::wire::header::Xid;
 use crate::wire::jute::{Put, Reader};
 use crate::wire::multi::create2s_of;
 use crate::wire::op::OpCode;
@@ -62,8 +62,7 @@ impl Forwarding {
             return core.turn_away(write.connection);
         }
         let request = request_of(bodies, write);
-        let mut waiting = Waiting::new(write.connection, write.xid, write.op).sent(core.now().instant);
-        waiting.after_read = write.after_read;
+        let waiting = Waiting::of_write(write).sent(core.now().instant);
         let mut frame = Vec::new();
         match core.pipeline_mut().route(&request, &mut frame) {
             Route::Answered(done) => {
@@ -75,10 +74,8 @@ impl Forwarding {
                 if let Some(timeout_ms) = upgrade_ms {
                     request_session(zab, write.session, timeout_ms);
                 }
-                waiting.refused = refused;
-                if write.op == OpCode::MULTI {
-                    waiting.create2s = create2s_of(request.body);
-                }
+                let create2s = if write.op == OpCode::MULTI { create2s_of(request.body) } else { Vec::new() };
+                let waiting = waiting.forwarded(refused, create2s);
                 if write.op == OpCode::SYNC {
                     let Ok(path) = decode_path(&mut Reader::new(request.body)) else {
                         put_header_reply(&mut frame, write.xid, core.published().zxid(), ErrorCode::MARSHALLING_ERROR);
@@ -123,7 +120,7 @@ impl Forwarding {
         // A createSession that nobody waits for may begin the end of the session.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
-            core.begin_write(waiting.connection, waiting.after_read);
+            waiting.begin_write(core);
         }
     }
 
@@ -133,14 +130,14 @@ impl Forwarding {
         let session = followed.header.session;
         if begins_end(&followed.header, &followed.txn) {
             // The `closeSession` request is answered when the close is complete.
-            let asker = self.waiting.end_of(session).map(|waiting| waiting.connection);
+            let asker = self.waiting.end_of(session).map(Waiting::connection);
             clients::close_ended(core, followed.closed, asker);
             return false;
         }
         let waiting = self.waiting.take_front(session, followed.header.cxid);
-        let answered = waiting.as_ref().map(|waiting| waiting.connection);
+        let answered = waiting.as_ref().map(Waiting::connection);
         if let Some(waiting) = waiting {
-            reply_to(core, waiting, followed);
+            waiting.reply(core, followed);
             self.answer_ready(core, session);
         }
         clients::close_ended(core, followed.closed, answered);
@@ -153,38 +150,9 @@ impl Forwarding {
     /// Moves the ready responses at the front of a session's queue to the open batch.
     fn answer_ready(&mut self, core: &mut Core, session: SessionId) {
         while let Some((waiting, answer)) = self.waiting.pop_answered(session) {
-            core.begin_write(waiting.connection, waiting.after_read);
-            let zxid = core.pipeline().zxid();
-            let frame = core.open_mut().put_frame(|frames| {
-                let start = frames.len();
-                frames.extend_from_slice(&answer.frame);
-                // Update the zxid of a delayed response, because the client has seen later zxids since it was encoded.
-                ReplyHeader::raise_zxid(&mut frames[start..], zxid);
-            });
-            let kind = if answer.close { ReplyKind::Last(frame) } else { ReplyKind::Answer(frame) };
-            core.reply(waiting.connection, kind);
+            waiting.reply_locally(core, &answer);
         }
     }
-}
-
-/// Queues the response to a request that has become the transaction `followed`.
-fn reply_to(core: &mut Core, waiting: Waiting, followed: &Followed<'_>) {
-    let Waiting { connection, xid, op, sent, refused, create2s, .. } = waiting;
-    let (session, now) = (followed.header.session, core.now().instant);
-    if let Some(sent) = sent {
-        core.meter_mut().record_round_trip(now, sent);
-    }
-    if op == OpCode::CREATE_SESSION {
-        let kind = followed.created().map_or(ReplyKind::Refused, |created| ReplyKind::Opened {
-            session,
-            timeout_ms: created.timeout_ms,
-            password: created.password,
-        });
-        return core.reply(connection, kind);
-    }
-    let (awaiting, frame_start) = (Awaiting { session, xid, refused, create2s }, core.open().frames_len());
-    let answered = core.with_sink(|_, sink| answer_of(followed, &awaiting, sink.reply));
-    core.open_mut().reply_with_frame(connection, frame_start, answered.close);
 }
 
 /// Handshakes.

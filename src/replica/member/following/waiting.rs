@@ -9,10 +9,13 @@ use std::collections::{HashMap, VecDeque};
 use foldhash::fast::FixedState;
 
 use crate::ids::{SessionId, Zxid};
-use crate::replica::message::ConnectionId;
+use crate::pipeline::{Awaiting, Followed, answer_of};
+use crate::replica::batch::ReplyKind;
+use crate::replica::core::Core;
+use crate::replica::message::{ConnectionId, Write};
 use crate::time::Instant;
 use crate::wire::error_code::ErrorCode;
-use crate::wire::header::Xid;
+use crate::wire::header::{ReplyHeader, Xid};
 use crate::wire::jute::Put;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_reply;
@@ -20,18 +23,18 @@ use crate::wire::response::put_reply;
 /// A pending request.
 #[derive(Debug)]
 pub(super) struct Waiting {
-    pub(super) connection: ConnectionId,
-    pub(super) xid: Xid,
+    connection: ConnectionId,
+    xid: Xid,
     /// [`OpCode::CREATE_SESSION`] stands for the handshake.
-    pub(super) op: OpCode,
+    op: OpCode,
     /// Whether reads of the session wait for the state before this write.
-    pub(super) after_read: bool,
+    after_read: bool,
     /// When it went to the leader, if it did.
-    pub(super) sent: Option<Instant>,
+    sent: Option<Instant>,
     /// The error to return, if this server knows a more precise one than the leader.
-    pub(super) refused: Option<ErrorCode>,
+    refused: Option<ErrorCode>,
     /// For a multi: see [`create2s`](crate::wire::multi::create2s).
-    pub(super) create2s: Vec<u32>,
+    create2s: Vec<u32>,
     /// The response, if it is ready and only waits for earlier requests.
     answer: Option<Answer>,
 }
@@ -39,9 +42,9 @@ pub(super) struct Waiting {
 /// An answer that waits for its turn.
 #[derive(Debug)]
 pub(super) struct Answer {
-    pub(super) frame: Vec<u8>,
+    frame: Vec<u8>,
     /// Whether to close the connection after this response.
-    pub(super) close: bool,
+    close: bool,
 }
 
 impl Waiting {
@@ -59,6 +62,58 @@ impl Waiting {
     pub(super) fn answered(mut self, frame: Vec<u8>, close: bool) -> Self {
         self.answer = Some(Answer { frame, close });
         self
+    }
+
+    pub(super) fn of_write(write: &Write) -> Self {
+        Self { after_read: write.after_read, ..Self::new(write.connection, write.xid, write.op) }
+    }
+
+    /// Keeps what the response needs besides the leader's transaction.
+    pub(super) fn forwarded(self, refused: Option<ErrorCode>, create2s: Vec<u32>) -> Self {
+        Self { refused, create2s, ..self }
+    }
+
+    pub(super) const fn connection(&self) -> ConnectionId {
+        self.connection
+    }
+
+    /// Ends the open segment if a read of the client waits for the state before this write.
+    pub(super) fn begin_write(&self, core: &mut Core) {
+        core.begin_write(self.connection, self.after_read);
+    }
+
+    /// Queues the response to this request, which has become the transaction `followed`.
+    pub(super) fn reply(self, core: &mut Core, followed: &Followed<'_>) {
+        let Self { connection, xid, op, sent, refused, create2s, .. } = self;
+        let (session, now) = (followed.header.session, core.now().instant);
+        if let Some(sent) = sent {
+            core.meter_mut().record_round_trip(now, sent);
+        }
+        if op == OpCode::CREATE_SESSION {
+            let kind = followed.created().map_or(ReplyKind::Refused, |created| ReplyKind::Opened {
+                session,
+                timeout_ms: created.timeout_ms,
+                password: created.password,
+            });
+            return core.reply(connection, kind);
+        }
+        let (awaiting, frame_start) = (Awaiting { session, xid, refused, create2s }, core.open().frames_len());
+        let answered = core.with_sink(|_, sink| answer_of(followed, &awaiting, sink.reply));
+        core.open_mut().reply_with_frame(connection, frame_start, answered.close);
+    }
+
+    /// Queues a response that this server has made.
+    pub(super) fn reply_locally(&self, core: &mut Core, answer: &Answer) {
+        self.begin_write(core);
+        let zxid = core.pipeline().zxid();
+        let frame = core.open_mut().put_frame(|frames| {
+            let start = frames.len();
+            frames.extend_from_slice(&answer.frame);
+            // Update the zxid of a delayed response, because the client has seen later zxids since it was encoded.
+            ReplyHeader::raise_zxid(&mut frames[start..], zxid);
+        });
+        let kind = if answer.close { ReplyKind::Last(frame) } else { ReplyKind::Answer(frame) };
+        core.reply(self.connection, kind);
     }
 }
 

@@ -1,6 +1,7 @@
 //! A request that a learner forwards for its client.
 
 use crate::pipeline::Request;
+use crate::replica::event::LinkId;
 use crate::session::Owner;
 use crate::wire::acl::Id;
 use crate::wire::header::Xid;
@@ -9,13 +10,34 @@ use crate::wire::quorum::ForwardedRequest;
 /// A request of a learner's client.
 #[derive(Debug)]
 pub(super) struct LearnerRequest {
-    pub(super) request: ForwardedRequest,
-    pub(super) identities: Vec<Id<'static>>,
-    /// The learner's link; or [`Owner::MOVED`], if the session had moved when this came.
-    pub(super) owner: Owner,
+    request: ForwardedRequest,
+    identities: Vec<Id<'static>>,
+    /// The learner's link, [`Owner::MOVED`] or [`Owner::BARRED`].
+    owner: Owner,
 }
 
 impl LearnerRequest {
+    pub(super) const fn new(request: ForwardedRequest, identities: Vec<Id<'static>>, link: LinkId) -> Self {
+        Self { request, identities, owner: Owner::learner(link.0) }
+    }
+
+    /// Records that the session now belongs to `owner`. If that is another connection, the request fails when its turn
+    /// comes, even if the session has returned by then.
+    pub(super) fn note_session_owner(&mut self, owner: Owner) {
+        if self.owner != owner && self.owner != Owner::BARRED {
+            self.owner = Owner::MOVED;
+        }
+    }
+
+    /// Makes the request fail, because its sender may not make it.
+    pub(super) const fn bar(&mut self) {
+        self.owner = Owner::BARRED;
+    }
+
+    pub(super) fn retain_identities(&mut self, is_trusted: impl FnMut(&Id<'static>) -> bool) {
+        self.identities.retain(is_trusted);
+    }
+
     /// The request as the pipeline takes it.
     pub(super) fn as_request(&self) -> Request<'_> {
         Request {

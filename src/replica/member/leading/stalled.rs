@@ -117,11 +117,9 @@ impl StalledLines {
     pub(super) fn moved(&mut self, session: SessionId, owner: Owner) {
         for stalled in &mut self.items {
             if let Stalled::Forwarded(_, request) = stalled
-                && request.request.session == session
-                && request.owner != owner
-                && request.owner != Owner::BARRED
+                && request.as_request().session == session
             {
-                request.owner = Owner::MOVED;
+                request.note_session_owner(owner);
             }
         }
     }

@@ -426,7 +426,7 @@ impl Leading {
                 self.finish_reconfiguration_if_saved(cx)?;
             }
             LeaderAction::Request { link, request, identities } => {
-                let mut learner = LearnerRequest { request, identities, owner: Owner::learner(link.0) };
+                let mut learner = LearnerRequest::new(request, identities, link);
                 if strangers::restrict(&self.zab, cx, link, &mut learner) {
                     self.handle_forwarded(cx, link, learner)?;
                 }
@@ -539,9 +539,8 @@ impl Leading {
         }
         // Check the owner now, because the session may move back to this learner while the request waits. An old
         // request must not run after newer ones sent through another server (seed 196353 of the simulator).
-        let owner = cx.core.pipeline().sessions().owner(learner.request.session);
-        if learner.owner != Owner::BARRED && owner.is_some_and(|owner| owner != learner.owner) {
-            learner.owner = Owner::MOVED;
+        if let Some(owner) = cx.core.pipeline().sessions().owner(learner.as_request().session) {
+            learner.note_session_owner(owner);
         }
         self.stalled.push(Stalled::Forwarded(link, learner));
         if self.stalled.is_too_much() {
@@ -576,7 +575,7 @@ impl Leading {
 
     fn process_local(&mut self, cx: &mut Context<'_>, bodies: &[u8], request: &ClientRequest) -> Step {
         let rejected = Some(request.connection());
-        if !self.prepare_to_append(cx.core).map_err(|step_down| StepDown { rejected, ..step_down })? {
+        if !self.prepare_to_append(cx.core).map_err(|step_down| step_down.rejecting(rejected))? {
             cx.core.turn_away(request.connection());
             return Ok(());
         }

@@ -102,24 +102,25 @@ pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
 pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &mut LearnerRequest) -> bool {
     let Some(server) = zab.stranger(link) else { return true };
     if cx.strangers() == Strangers::Accepted {
-        learner.identities.retain(|id| !is_super(id));
+        learner.retain_identities(|id| !is_super(id));
         return true;
     }
-    let (session, sessions) = (learner.request.session, cx.core.pipeline().sessions());
-    let may_act = match learner.request.op {
+    let request = learner.as_request();
+    let (session, owner, sessions) = (request.session, request.owner, cx.core.pipeline().sessions());
+    let may_act = match request.op {
         OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
         // A `sync` uses no session. The learner matches answers by order, so a dropped one would block later ones.
         OpCode::SYNC => return true,
         OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
-        _ => learner.identities.iter().all(|id| id.scheme == "ip"),
+        _ => request.identities.iter().all(|id| id.scheme == "ip"),
     };
-    learner.identities.clear();
+    learner.retain_identities(|_| false);
     if may_act {
         return can_take_session(zab, cx, link, session);
     }
     // Only the learner knows its local sessions.
-    let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(learner.owner);
-    learner.owner = Owner::BARRED;
+    let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(owner);
+    learner.bar();
     is_held_here
 }
 
