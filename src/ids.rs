@@ -109,6 +109,11 @@ impl HistoryId {
         if self.0 >> 56 == Self::BEGINNING_TAG { Some(self.0 >> Self::RANDOM_BITS) } else { None }
     }
 
+    /// Whether this history is known to have begun at or before this wall-clock time.
+    pub fn began_by(self, unix_ms: u64) -> bool {
+        self.beginning().is_some() && !self.is_younger_than(Self::beginning_at(unix_ms, 0))
+    }
+
     /// Whether this history began with an empty tree, later than `other`. An unknown beginning counts as earlier.
     pub fn is_younger_than(self, other: Self) -> bool {
         self.beginning() > other.beginning()
@@ -180,5 +185,7 @@ mod tests {
             );
         }
         assert!(first.is_younger_than(HistoryId::UNKNOWN));
+        assert!(first.began_by(1_700_000_000_000) && !second.began_by(1_700_000_000_000));
+        assert!(!HistoryId::UNKNOWN.began_by(1_700_000_000_000));
     }
 }

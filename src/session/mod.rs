@@ -386,7 +386,8 @@ impl Sessions {
 
     /// Extends every deadline by `pause`, in which no client could be heard, but not beyond a whole timeout from `now`.
     pub fn postpone(&mut self, pause: Duration, now: Instant) {
-        let buckets = pause.as_millis().div_ceil(self.queue.tick().as_millis()) as u64;
+        // Rounded down, so that repeated pauses cannot move a deadline faster than the clock.
+        let buckets = (pause.as_millis() / self.queue.tick().as_millis()) as u64;
         for session in self.by_id.values_mut() {
             let latest = self.queue.bucket(now, session.granted_ms);
             session.expires = session.expires.max(latest.min(session.expires + buckets));

@@ -2,6 +2,7 @@
 
 use super::View;
 use super::znode::Znode;
+use crate::time::WallTime;
 
 /// The data that would be lost by replacing the current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub struct Loss {
     pub znodes: usize,
     /// How many of those also exist in the replacement.
     pub survivors: usize,
+    /// When the oldest of those znodes was created.
+    pub oldest: WallTime,
 }
 
 impl View {
@@ -22,10 +25,11 @@ impl View {
     /// as a loss. Ephemerals are ignored because they end with their sessions. Runs in time linear in the number of
     /// znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
-        let (mut znodes, mut survivors) = (0, 0);
+        let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
         let (mut first, mut lost) = (None, None);
         for znode in self.iter().filter(|znode| is_of_clients(znode)) {
             znodes += 1;
+            oldest = oldest.min(znode.persisted().ctime.0);
             first.get_or_insert(znode);
             let later = other.znode(znode.path()).filter(|later| is_same(znode, later));
             survivors += usize::from(later.is_some());
@@ -39,7 +43,7 @@ impl View {
             }
         }
         let lost = lost.or_else(|| first.filter(|_| survivors == 0))?;
-        Some(Loss { path: lost.path().to_string(), znodes, survivors })
+        Some(Loss { path: lost.path().to_string(), znodes, survivors, oldest: WallTime(oldest) })
     }
 }
 

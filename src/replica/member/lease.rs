@@ -49,13 +49,17 @@ impl Lease {
         }
     }
 
-    /// Called at each tick of a leader. Reports [`Gap::Closed`] once per gap.
+    /// Called at each tick of a leader. Reports [`Gap::Closed`] once per gap. A gap counts as open for at most
+    /// `syncLimit`, so that dead sessions still expire if the quorum is always too slow for a lease.
     pub(super) fn track_gap(&mut self, now: Instant, options: &MemberOptions) -> Gap {
+        if now <= self.until {
+            return self.gap_start.take().map_or(Gap::None, |start| Gap::Closed(now.since(start)));
+        }
         if self.until > Instant(0) && now > self.until + options.ticks(1) {
             self.gap_start.get_or_insert(self.until);
-            return Gap::Open;
         }
-        self.gap_start.take().map_or(Gap::None, |start| Gap::Closed(now.since(start)))
+        let is_open = self.gap_start.is_some_and(|start| now <= start + options.ticks(options.sync_limit));
+        if is_open { Gap::Open } else { Gap::None }
     }
 
     /// Warns once per expiry. Otherwise nothing would explain why clients of a lagging member wait.

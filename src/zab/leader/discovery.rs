@@ -103,8 +103,11 @@ impl Leader {
 
     /// A leader whose history has no id yet takes that of a member: an Apache server or an earlier release may have led in between. A new
     /// id would cost that member a transfer of the whole state.
+    ///
+    /// It does not take the id of a history that began empty, because its own data may be older and unrelated.
     fn take_name(&mut self, told: HistoryId) {
-        if !self.options.is_named && told != HistoryId::UNKNOWN && self.summary.last.epoch() > Epoch(0) {
+        let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN);
+        if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
             (self.options.history, self.options.is_named) = (told, true);
         }
     }

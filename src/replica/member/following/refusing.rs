@@ -45,14 +45,20 @@ pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<L
 pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> bool {
     let log_end = cx.core.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
+    // Data without an id can belong to the leader's history if all of it was created after that history began.
+    let may_be_leaders =
+        cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
     // Members of one ensemble may have different ids if Apache's servers have led it. Then they share most znodes.
-    was_standalone || loss.survivors == 0 && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
+    was_standalone
+        || loss.survivors == 0
+            && !may_be_leaders
+            && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
 /// This member's data, if the leader has another history and an earlier epoch, so that it cannot even send its state.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     let is_younger = zab.epoch() == Epoch(0)
-        && (zab.leaders_history().contradicts(cx.disk.epochs().history) || zab.has_younger_leader())
+        && zab.leaders_history().contradicts(cx.disk.epochs().history)
         && cx.core.log_end() > Zxid::ZERO;
     let empty = is_younger.then(|| Tree::new(*cx.core.pipeline().tree().options()))?;
     cx.core.pipeline().view().loss_by(empty.view())

@@ -135,21 +135,47 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
 #[test]
 fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     let younger = HistoryId::beginning_at(1 << 41, 1);
-    for own in [HistoryId::UNKNOWN, HistoryId::beginning_at(1 << 40, 1)] {
+    let older = HistoryId::beginning_at(1 << 40, 1);
+    // In the last case the data, created at time 7, can be from the leader's history.
+    let cases = [
+        (HistoryId::UNKNOWN, younger, true),
+        (older, younger, true),
+        (HistoryId::UNKNOWN, HistoryId::beginning_at(0, 1), false),
+    ];
+    for (own, others, refuses) in cases {
         let mut world = World::new();
         let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
         let membership = member(&world.servers[&1]).configurations().active().clone();
         for id in 1..=3 {
             let empty = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
             let (tree, epoch, history) =
-                if id == 1 { (tree_of_epoch(&options, 1), 1, own) } else { (empty, 2, younger) };
+                if id == 1 { (tree_of_epoch(&options, 1), 1, own) } else { (empty, 2, others) };
             let epochs = Epochs { accepted: Epoch(epoch), current: Epoch(epoch), in_doubt: false, history };
             let mut replica = replica_from(id, &membership, options.clone(), world.now(), (tree, epochs));
             replica.handle(world.now(), Event::room(u64::MAX / 2, false));
             world.servers.insert(id, replica);
         }
         world.run(10_000);
-        assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "{own:?}: {:?}", world.standings());
+        assert_eq!([world.servers[&1].has_refused(), has_old_data(&world, 1)], [refuses; 2], "{own:?}");
         assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
     }
+}
+
+/// The others must not take the leader's records for a continuation of their own history.
+#[test]
+fn a_leader_without_a_history_id_does_not_take_that_of_a_younger_history() {
+    let younger = HistoryId::beginning_at(1 << 41, 1);
+    let mut world = World::new();
+    let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+    let membership = member(&world.servers[&1]).configurations().active().clone();
+    for (id, epoch, history) in [(1, 2, HistoryId::UNKNOWN), (2, 1, younger), (3, 1, younger)] {
+        let epochs = Epochs { accepted: Epoch(epoch), current: Epoch(epoch), in_doubt: false, history };
+        let mut replica =
+            replica_from(id, &membership, options.clone(), world.now(), (tree_of_epoch(&options, epoch), epochs));
+        replica.handle(world.now(), Event::room(u64::MAX / 2, false));
+        world.servers.insert(id, replica);
+    }
+    world.run(10_000);
+    assert_eq!(world.standings(), [Standing::Leading, Standing::Following, Standing::Following]);
+    assert!(world.servers.values().all(|replica| member(replica).disk().epochs().history != younger));
 }
