@@ -596,9 +596,10 @@ impl Election {
 
     /// The candidate of `vote`, or this server if only the proposed configuration gives it a vote and its history is longer.
     ///
-    /// Such a server begins without a candidate, as in Apache's `getInitId`. But the leader that proposed the configuration may have lost
-    /// the record that this server has logged. Then no other candidate can win the epoch if it needs this server. Only every second
-    /// round tries that, because voters that have not heard of the proposed configuration reject such a candidate.
+    /// Such a server begins without a candidate, as in Apache's `getInitId`. But the leader that proposed the
+    /// configuration may have lost the record that this server has logged. Then no other candidate can win an epoch
+    /// that needs this server. So it stands as a candidate, but only in every second round: voters that do not know the
+    /// proposed configuration reject it.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))

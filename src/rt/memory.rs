@@ -33,7 +33,8 @@ impl Usage {
 /// The limits of this process.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// The machine's memory, or the lower limit of a control group that may not be visible here.
+    /// The machine's memory, or a control group's limit if that is lower. That group may not be visible to this
+    /// process.
     machine: u64,
     /// Files with the limits of its control groups, which may change while it runs.
     groups: Vec<PathBuf>,

@@ -4,6 +4,9 @@
 //! | file | purpose |
 //! |---|---|
 //! | [`node`] | starting and stopping a whole server |
+//! | `options` | the startup options, which `config` fills |
+//! | `storage_folder` | opens, locks and recovers the data directory |
+//! | `takeover` | imports and exports Apache's data |
 //! | `shard/` | one executor's share of the clients |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |

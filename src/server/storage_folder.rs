@@ -116,8 +116,8 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         tracing::warn!(
             target: "storage",
             %log_end, %snapshot,
-            "the log ends before the newest snapshot, starting from the snapshot: the log folder is an older copy, and this server has \
-             lost the writes after the snapshot"
+            "the log ends before the newest snapshot, so this server has lost all writes after that snapshot; \
+             the log folder is an older copy"
         );
     }
     for note in &recovered.log.repairs.notes {

@@ -1,4 +1,4 @@
-//! Whole servers as their clients see them, byte by byte: what a well-behaved client library never does.
+//! Tests whole servers with raw frames, including requests that a well-behaved client library never sends.
 
 mod limits;
 mod secure;
@@ -36,7 +36,7 @@ fn connect(server: &Server) -> TcpStream {
     stream
 }
 
-/// Opens a session, or goes on with one; `None` if the server serves nobody.
+/// Opens or resumes a session. Returns `None` if the server is not serving clients.
 fn open_session(
     server: &Server,
     timeout_ms: i32,
@@ -201,7 +201,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(Options::in_folder(folder.path())).expect("starts");
 
-    // The client says nothing more and does not hang up: the server does.
+    // The client stays silent and keeps the connection open, so the server closes it.
     let quiet = connect(&server);
     let mut out = Vec::new();
     put_request(&mut out, 1, OpCode::CLOSE_SESSION, |_| ());
@@ -209,7 +209,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     assert_eq!(header(&receive(&quiet)).xid, Xid(1));
     expect_end(&quiet);
 
-    // The client goes on as if its session were open.
+    // The client continues as if its session were open.
     let eager = connect(&server);
     let mut out = Vec::new();
     put_set(&mut out, 1);
@@ -223,7 +223,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     assert_eq!(header(&receive(&eager)).xid, Xid(2));
     expect_end(&eager);
 
-    // It is still there, and nothing was done behind the end.
+    // It still exists, and no request after the close was executed.
     let third = connect(&server);
     let mut out = Vec::new();
     put_get(&mut out, 1);
@@ -233,7 +233,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     server.stop();
 }
 
-/// What `mntr` says, as numbers.
+/// The numeric values of `mntr`.
 fn monitor(server: &Server) -> BTreeMap<String, f64> {
     let told = ask(server, "mntr");
     let lines = told.lines().filter_map(|line| line.split_once('\t'));
@@ -246,7 +246,7 @@ fn the_operator_is_told_how_long_everything_took() {
     const SETS: i32 = 10;
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
-    // Two shards: the parts of both are told together.
+    // The figures of both shards are merged.
     options.cores.shards = vec![None, None];
     options.replica.shards = 2;
     options.shard.words = Whitelist::parse(Some("*"), false);
@@ -301,7 +301,7 @@ fn the_operator_is_told_how_long_everything_took() {
         assert!(p50 <= p99 && p99 <= p999 && p999 <= max, "{name}: {p50} {p99} {p999} {max}");
         assert!(told[&format!("{name}_avg")] <= max, "{name}");
     }
-    // One clock for all: what Apache's names say, and what `srvr` says, is the sum of the operations.
+    // All figures share one measurement: Apache's metrics and `srvr` report the sum over the operations.
     let longest = |names: &[&str]| names.iter().filter_map(|name| count(name)).fold(0.0, f64::max);
     let [reads_max, writes_max] = ["max_readlatency", "max_updatelatency"].map(|name| count(name).expect("told"));
     let of_reads = longest(&["op_getData_latency_max", "op_exists_latency_max", "op_ping_latency_max"]);
@@ -346,7 +346,7 @@ fn a_sync_that_takes_too_long_is_counted() {
     server.stop();
 }
 
-/// The number behind a key of `mntr`.
+/// The value of one `mntr` key.
 fn monitored(server: &Server, key: &str) -> u64 {
     let mut stream = TcpStream::connect(server.address()).expect("connects");
     stream.write_all(b"mntr").expect("sent");
@@ -362,8 +362,8 @@ fn watched(folder: &std::path::Path) -> Options {
     options
 }
 
-/// With room for no second request that waits for the disk, each is written alone, all are answered in order, and nobody is
-/// forgotten. Reads with nothing before them go on.
+/// Only one request may wait for the disk. Each is then written alone, and all are answered in order. Reads that need
+/// not queue continue.
 #[test]
 fn what_waits_for_the_disk_is_bounded_over_all_connections() {
     const CLIENTS: usize = 4;
@@ -503,8 +503,8 @@ fn grow(client: &TcpStream, children: usize) {
     }
 }
 
-/// In a large tree the shard looks for the znodes of many requests at once: each is answered as if it had come alone, also behind a write in
-/// the same breath, and whatever the others are.
+/// In a large tree the shard looks up the znodes of many requests at once. Each response must be the same as for a
+/// single request, also directly after a write.
 #[test]
 fn requests_that_are_looked_for_together_are_answered_one_by_one() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -575,8 +575,8 @@ fn long_requests_of_one_client_let_the_others_in() {
     server.stop();
 }
 
-/// The same behind a write: answered as soon as that is, together with what others had to let wait, they would keep the shard from all. They
-/// see what was written before them, and nothing of what was asked for behind them.
+/// The same after a write. If the shard answered all queued reads as soon as the write completes, they would starve
+/// other clients. The reads see earlier writes, but no later ones.
 #[test]
 fn long_requests_behind_writes_have_their_turn_and_their_order() {
     const ROUNDS: i32 = 50;
@@ -604,7 +604,7 @@ fn long_requests_behind_writes_have_their_turn_and_their_order() {
         assert_eq!(header(&receive(&clients[0])).xid, Xid(round), "the write");
         let read = receive(&clients[0]);
         let (found, due) = (String::from_utf8_lossy(&read), format!("round {round}"));
-        // A digit behind it would be that of a later round.
+        // A further digit would belong to a later round.
         let at = found.find(&due).unwrap_or_else(|| panic!("not {due}: {found:?}"));
         assert!(!read[at + due.len()].is_ascii_digit() && header(&read).xid == Xid(round), "{found:?}");
     }
@@ -671,7 +671,7 @@ fn answers_behind_writes_are_made_as_they_are_taken() {
     server.stop();
 }
 
-/// Who was told of a write tells somebody else: that one sees it, though another shard serves him.
+/// One client completes a write and tells another. The second client sees the write, even on another shard.
 #[test]
 fn what_one_shard_has_shown_every_shard_has() {
     const SHARDS: usize = 4;
@@ -705,7 +705,7 @@ fn what_one_shard_has_shown_every_shard_has() {
     server.stop();
 }
 
-/// A client loses a server without a word and goes on at another one: its old connection goes, its session stays.
+/// A client silently leaves one server and resumes on another. Its old connection is closed, and its session survives.
 #[test]
 fn a_connection_whose_client_has_moved_is_closed() {
     const TIMEOUT_MS: i32 = 4000;
@@ -765,7 +765,7 @@ fn a_new_leader_stands_at_the_start_of_its_epoch() {
     assert!(shown(0, "-1/-1/-1") || shown(0, "66/66/66") || shown(1, "66/66/66"), "{told}");
 }
 
-/// A part that panics takes the server with it, in a process that goes on: nobody is left waiting for an answer.
+/// A panic in one component stops the server but not the process. No client is left waiting for a response.
 #[test]
 fn a_part_that_panics_ends_the_server() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -773,7 +773,7 @@ fn a_part_that_panics_ends_the_server() {
     // Somewhere among the writes that prepare the log and those that clients cause.
     options.fault = Some("panic:20".parse().expect("a fault"));
     let server = Server::start(options).expect("starts");
-    // It may end at any moment; what counts is that it says so and does not leave us waiting.
+    // The server may stop at any moment. It must report that, and not leave the caller waiting.
     let ask = || {
         let Ok(mut stream) = TcpStream::connect(server.address()) else { return };
         let mut out = Vec::new();

@@ -384,7 +384,8 @@ impl Sessions {
         true
     }
 
-    /// Extends every deadline by `pause`, in which no client could be heard, but not beyond a whole timeout from `now`.
+    /// Extends every deadline by `pause`, during which no client was served. No deadline moves beyond a whole timeout
+    /// from `now`.
     pub fn postpone(&mut self, pause: Duration, now: Instant) {
         let buckets = pause.as_millis().div_ceil(self.queue.tick().as_millis()) as u64;
         for session in self.by_id.values_mut() {

@@ -150,7 +150,7 @@ pub(crate) fn secured(stream: TcpStream, protocol: Protocol) -> impl Read + Writ
     StreamOwned::new(client(None, protocol), stream)
 }
 
-/// What a client says first.
+/// The client's first message.
 pub(crate) fn greeting() -> Vec<u8> {
     let mut records = Vec::new();
     client(None, Protocol::Tls13).write_tls(&mut records).expect("a vector takes everything");
@@ -308,7 +308,7 @@ fn connector(trusted: &str, names: HostNames, shown: Option<&str>) -> Connector 
     Connector::new(keys, certificates(trusted), names, &BOTH, None).expect("good stores")
 }
 
-/// A whole handshake between our own client and server; what the client says if it fails.
+/// Runs a handshake between this crate's client and server. Returns the client's error if it fails.
 fn connect(connector: &Connector, acceptor: &Acceptor, host: &str) -> Result<(), String> {
     let (mut client, mut server) = (Session::connect(connector, host)?, Session::new(acceptor));
     let (mut opened, mut refused) = (Vec::new(), None);
@@ -376,12 +376,12 @@ fn keys_wear_out_by_what_they_encrypt_and_not_by_records() {
         assert!(!server.is_worn(), "{protocol:?}: two blocks each");
         server.seal(&[0; 16 * 1000]);
         assert_eq!(server.is_worn(), protocol == Protocol::Tls12);
-        // It may say what is left to say.
+        // The server may still send its remaining output.
         server.unsent(&mut sealed);
         server.seal(b"the last answer");
         assert!(server.wants_to_say());
     }
-    // rustls ends a connection at its own limit, and says nothing more.
+    // rustls ends a connection at its own limit, and sends nothing more.
     let suites = open_acceptor().config().crypto_provider().cipher_suites.clone();
     let limits = suites.iter().filter_map(|suite| match suite {
         SupportedCipherSuite::Tls12(suite) => Some(suite.common.confidentiality_limit),

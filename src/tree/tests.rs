@@ -1,5 +1,5 @@
-//! The room as a whole: the rules of each transaction one by one (`rules`), random transactions against a plain model
-//! (`model`), a tree that is loaded in parts (`load`), and a log that Apache's own server wrote (`oracle`).
+//! Tests of the whole module: each transaction's rules (`rules`), random transactions against a simple model (`model`),
+//! loading in parts (`load`), and a log that Apache's server wrote (`oracle`).
 
 mod load;
 mod model;

@@ -177,7 +177,7 @@ pub struct WatchTable {
     recursive_watches: usize,
     /// The long path bytes of all watchers.
     long_bytes: usize,
-    /// The same by watcher, for the few that have any.
+    /// The long path bytes per watcher, for the few watchers that have any.
     long_bytes_of: BTreeMap<Watcher, usize>,
     /// Scratch list of the watchers to notify. Empty between calls.
     hearing: Vec<u32>,

@@ -415,7 +415,7 @@ fn a_watcher_may_go_bit_by_bit() {
     assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
 }
 
-/// Apache's rule holds at any length: who watches recursively hears from below, and nobody else does.
+/// Apache's rule holds at any path length: only recursive watches fire for descendants.
 #[test]
 fn recursive_watches_above_long_paths_hear() {
     let mut table = table();

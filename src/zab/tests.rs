@@ -1,5 +1,5 @@
-//! Leaders and learners together, under a seeded scheduler (`cluster`): no seed loses or reorders what was committed, and the
-//! checkers notice when something is done wrong on purpose.
+//! Runs leaders and learners together under a seeded scheduler (`cluster`). No seed may lose or reorder a committed
+//! transaction, and the checkers must find planted bugs.
 
 mod checkers;
 mod cluster;

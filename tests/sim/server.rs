@@ -1,7 +1,7 @@
 //! A server: a machine with a disk and clocks, and perhaps a process on it, which is the product's [`Replica`], the product's
 //! [`LogCore`] and shards as in [`crate::shard`], each in turns of its own as if on a thread of its own.
 //!
-//! This file does what `src/server/replica_shell.rs` and `log_thread.rs` do, without threads.
+//! This file does what `src/server/replica_shell` and `src/server/log_thread.rs` do, without threads.
 //!
 //! Fault model:
 //! - A process can end between any two of its steps: an event that it takes, an action that it performs, a step of its log core, a

@@ -1,4 +1,4 @@
-//! The shapes, as an Apache server (Debian's 3.8.0, and 3.9's sources where they differ) sends them.
+//! The formats of the responses, as Apache sends them (Debian's 3.8.0, and 3.9's sources where they differ).
 
 use std::time::Duration;
 

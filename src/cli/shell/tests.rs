@@ -1,4 +1,4 @@
-//! The shell without a server: what it says before it could ask one. (With one: `tests/clients`.)
+//! The shell's output before it reaches a server. `tests/clients` tests it with a server.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
@@ -30,7 +30,7 @@ impl Write for Text {
 fn shell(form: Form) -> (Shell, Text, Text) {
     let (out, err) = (Text::default(), Text::default());
     let screen = Arc::new(Screen::new(Box::new(out.clone()), Box::new(err.clone()), form, true));
-    // Port 9 of the loopback interface: nobody listens there on the machines we know; with or without, no ZooKeeper answers.
+    // No ZooKeeper server answers on port 9 of the loopback interface. Usually nothing listens there.
     let invocation = Invocation::parse(&["-server".to_owned(), "127.0.0.1:9".to_owned()]).expect("good");
     (Shell::start(invocation, screen).expect("a thread"), out, err)
 }

@@ -144,7 +144,7 @@ impl Home {
         load(&Source::File(self.cfg()), &[], &Machine::with_cores([0])).unwrap()
     }
 
-    /// What a start finds: the version that holds, the proposed one, and the files to go on with.
+    /// Simulates a start. Returns the active version, the proposed version and the files for further saves.
     fn start(&self) -> (i64, Option<i64>, DynamicFiles) {
         let quorum = self.load().quorum.unwrap();
         let files = DynamicFiles::new(
@@ -192,7 +192,8 @@ fn a_copied_volume_does_not_name_the_servers_of_the_original() {
     assert_eq!(started(&original.replace("127.0.0.1:2883", "elsewhere:2883")), (1, None));
 }
 
-/// Saves these, but the process ends after so many operations; starts it again and lets it go on. Whether it came so far.
+/// Saves the configurations, with a crash after `operations` file operations. Then restarts and continues. Returns
+/// whether the crash happened.
 fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], operations: u32) -> bool {
     let (_, _, mut files) = home.start();
     let (mut is_cut, mut held_before, mut newest_before) = (false, 0, 0);
@@ -224,7 +225,7 @@ fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], o
     is_cut
 }
 
-/// The process ends between any two operations on files. Its next start knows everything that was saved before, and goes on.
+/// The process crashes between any two file operations. The next start finds everything saved before, and continues.
 #[test]
 fn a_restart_after_a_crash_at_any_operation_finds_what_was_saved() {
     let three = line(1, "participant") + &line(2, "participant") + &line(3, "participant");

@@ -345,7 +345,7 @@ fn one_server_line_is_one_server() {
     let error = both("clientPort=2346").unwrap_err();
     assert_eq!(error.kind, ErrorKind::Conflict);
     assert!(error.to_string().contains("*:2345 differs from *:2346"), "{error}");
-    // Without myid the line is nobody's.
+    // Without `myid`, the line belongs to no server.
     assert!(Zoo::new("dataDir=DIR\nserver.1=localhost:2888:3888;2345").load().is_err());
 }
 
@@ -502,7 +502,7 @@ fn the_newest_members_are_used_from_any_file() {
         notices.contains("zoo.cfg.dynamic.1a: server.N: a reconfiguration saved the members in this file"),
         "{notices}"
     );
-    // The operator says that zoo.cfg is right.
+    // The operator confirms that zoo.cfg is right.
     let (notices, port, quorum) = load("version=1a", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 3, 2181));
     assert_eq!(notices, "");

@@ -1,4 +1,4 @@
-//! Against the stores of `tests/stores`, which keytool and openssl have made.
+//! Reads the stores in `tests/stores`, which keytool and openssl created.
 
 use super::*;
 

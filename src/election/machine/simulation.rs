@@ -1,16 +1,15 @@
-//! Elections of 3, 5 and 7 servers in a world of delays, losses and restarts, each run from one seed.
+//! Simulates elections of 3, 5 and 7 servers with delays, losses and restarts. One seed determines each run.
 //!
-//! Fault model of the first phase: a notification is lost, or late by up to half a second, which puts the messages of different
-//! peers out of order (those of one peer stay in order, as TCP keeps them); links are cut for a while; servers crash and come
-//! back with what was durable; the first server may come back with its data gone. In the second phase all of it ends.
+//! The first phase has faults, and the second has none. A notification may be lost or up to half a second late. That
+//! reorders the messages of different peers, but not those of one peer, as with TCP. Links are cut for a while. Servers
+//! crash and restart with their durable state, and the first server may lose its data.
 //!
-//! Broadcast is reduced to what an election needs of it: a leader that does not have a quorum of followers within
-//! [`PATIENCE_MS`] goes back to looking, a follower whose leader does not lead likewise; a leader with a quorum is established in
-//! a new epoch, and those that follow take over its history and that epoch. A follower with a newer history than the leader's is
-//! refused, as in ZAB.
+//! Broadcast is simplified. A leader without a quorum of followers within [`PATIENCE_MS`] returns to looking, and so
+//! does a follower whose leader does not lead. A leader with a quorum establishes a new epoch, and its followers adopt
+//! its history and that epoch. As in ZAB, the leader rejects a follower with a newer history.
 //!
-//! Checked: histories of established leaders never go back (what a quorum had is kept); in the end exactly one server leads,
-//! all others follow it, and in worlds without a leader before its history is the best of those that voted for it.
+//! Checks: an established leader keeps every history that a quorum had. In the end, exactly one server leads and all
+//! others follow it. If there was no earlier leader, it has the best history among the servers that voted for it.
 
 use super::*;
 use crate::election::ElectionAction;

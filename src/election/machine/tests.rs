@@ -1,4 +1,4 @@
-//! Each rule of the election by itself: one server, and what the others say put into its ear.
+//! Tests each election rule on one server, with scripted notifications from its peers.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn members(text: &str) -> Arc<Membership> {
     Arc::new(Membership::parse_text(text).unwrap())
 }
 
-/// `voters` participants from 1 on, and observers behind them.
+/// `voters` participants with ids from 1, followed by the observers.
 fn plain(voters: i64, observers: i64) -> Arc<Membership> {
     let line = |id: i64| {
         let role = if id > voters { "observer" } else { "participant" };
@@ -25,7 +25,7 @@ fn options(my_id: i64, membership: Arc<Membership>) -> Options {
     Options { decide_early: false, ..Options::new(ServerId(my_id), membership) }
 }
 
-/// What server `my_id` of three voters says after it began to look, with zxid 5 of epoch 1.
+/// Server `my_id` of three voters, after it began to look with zxid 5 of epoch 1.
 fn looking(my_id: i64) -> Election {
     started(options(my_id, plain(3, 1)))
 }
@@ -141,8 +141,8 @@ fn a_later_round_in_the_wait_that_brings_nothing_better_is_answered_after_it() {
     assert_eq!(sent(&mut election), [(1, Leading, 2, 1), (3, Leading, 2, 1)]);
 }
 
-/// What a server was told last it is told again over a new connection. Were that a vote of the election before, one that comes back
-/// without its data could follow it to a candidate who does not lead.
+/// A peer that reconnects receives the last message again. That must not be a vote from the previous election. A peer
+/// that has lost its data could otherwise adopt a candidate that does not lead.
 #[test]
 fn all_are_told_the_outcome() {
     let mut election = started(Options::new(ServerId(3), plain(3, 0)));
@@ -159,7 +159,7 @@ fn all_are_told_the_outcome() {
 #[test]
 fn with_every_reachable_voter_heard_there_is_no_wait() {
     let early = || started(Options::new(ServerId(2), plain(3, 0)));
-    // Nobody said that 3 cannot be reached.
+    // Server 3 was not reported as unreachable.
     let mut election = early();
     election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
     assert_eq!(outcome(&mut election), None);
@@ -180,7 +180,7 @@ fn with_every_reachable_voter_heard_there_is_no_wait() {
     election.connected(at(11), ServerId(3));
     assert_eq!(outcome(&mut election), None, "3 was away for a moment only");
 
-    // Votes of several rounds come at once: all of them are heard first.
+    // Votes of several rounds arrive at once, and all of them are processed first.
     let mut election = early();
     election.disconnected(at(0), ServerId(3));
     election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
@@ -320,7 +320,7 @@ fn a_server_that_lost_its_data_believes_nobody_and_is_not_believed_2325() {
 fn a_candidate_or_sender_that_may_not_vote_does_not_count() {
     let mut election = looking(2);
     sent(&mut election);
-    // 4 is an observer, 9 unknown: both are told the vote.
+    // 4 is an observer and 9 is unknown. Both receive the vote.
     for from in [4, 9] {
         let observer = Notification { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), ..says(Looking, 0, 0, 50) };
         election.handle(at(1), ServerId(from), &observer);
@@ -389,7 +389,7 @@ fn who_is_not_looking_answers_those_who_are() {
     }
 }
 
-/// ZOOKEEPER-3109: a leader hears at once that a voter has left it, and can bound how long it waits for a quorum.
+/// ZOOKEEPER-3109: a leader learns at once that a voter has left, and can limit its wait for a quorum.
 #[test]
 fn a_leader_hears_of_voters_that_look_3109() {
     let mut election = looking(3);
@@ -685,13 +685,13 @@ fn who_is_designated_is_followed_without_an_election_and_may_fail() {
         });
         let outcome = outcome.expect("it is decided");
         assert_eq!((outcome.leader, outcome.role, outcome.vote.zxid), (ServerId(leader), role, Zxid::new(Epoch(1), 9)));
-        // Who looks is told so, and what is told agrees with what the leader's other servers tell of its epoch.
+        // A looking peer receives this role, with the same epoch that the leader's other servers report.
         election.established(Epoch(2));
         let other = if my_id == 1 { 2 } else { 1 };
         election.handle(at(0), ServerId(other), &says(Looking, other, 5, 1));
         assert_eq!(sent(&mut election), [(other, role, leader, 1)]);
         assert_eq!(election.vote().peer_epoch, 2);
-        // If it comes to nothing, an election begins as always.
+        // If the role fails, a normal election begins.
         election.start(at(0), Zxid::new(Epoch(1), 9), Epoch(1));
         assert_eq!((election.state(), election.round()), (Looking, 2));
     }
@@ -872,13 +872,13 @@ fn zookeeper_2325_a_wiped_server_elects_no_leader_that_may_lack_its_lost_writes(
     let mut election = empty(1, 3, false);
     election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
     assert_eq!(candidate(&election), (1, LOST));
-    // What 2 said, which is not there any more, does not count.
+    // The answer of server 2 no longer counts after it disconnects.
     election.disconnected(at(2), ServerId(2));
     election.handle(at(3), ServerId(3), &says(Looking, 3, 9, 1));
     assert_eq!(candidate(&election), (1, LOST));
     election.handle(at(4), ServerId(2), &says(Looking, 2, 5, 1));
     assert_eq!(candidate(&election).0, 3, "all have answered: it votes for the best of them");
-    // Whatever comes then: nobody with less has its vote.
+    // In later rounds, too, it never votes for a shorter history.
     let round = election.round();
     election.handle(at(5), ServerId(2), &says(Looking, 2, 5, round + 4));
     assert_eq!((candidate(&election).0, election.round()), (3, round + 4));

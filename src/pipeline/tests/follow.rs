@@ -1,5 +1,4 @@
-//! Followers: whatever clients send to a leader, who applies its records has the leader's state, tells its watchers the same, and
-//! answers the same.
+//! For any requests, a follower that applies the leader's records has the same state, watch events and responses.
 
 use super::random::{Dice, assert_same_tree};
 use super::*;
@@ -182,7 +181,7 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // A sequence number, a TTL, identities that prove nothing, and an entry said twice may be missing: not much else.
+    // The bound may include a sequence number, a TTL, unused identities and a duplicate entry, but little else.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
 }
@@ -273,7 +272,7 @@ fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
     pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
-    // What the follower does not hear of.
+    // The follower does not receive this record.
     bench.create("/missing", 0);
     pipeline.begin_fuzzy();
     let is_ok = |pipeline: &mut Pipeline, log: &[u8]| {
@@ -286,7 +285,7 @@ fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
     assert_eq!(pipeline.digest_mismatches(), 1);
 }
 
-/// 2846: a state that is not the leader's is noticed at the next record that has a digest.
+/// ZOOKEEPER-2846: a state that is not the leader's is noticed at the next record that has a digest.
 #[test]
 fn zookeeper_2846_data_tree_compare_digest() {
     let mut bench = Bench::new();
@@ -315,7 +314,7 @@ fn zookeeper_2846_data_tree_compare_digest() {
     let at = log.len() - len_of_digest;
     log[at..at + 4].copy_from_slice(&3_i32.to_be_bytes());
     assert_eq!(follow(&log), (true, None, 2));
-    // Set right again, and then it is told again.
+    // After the digests match again, the next mismatch is reported again.
     assert_eq!(follow(&bench.set_data("/a", b"data", -1).log), (true, None, 2));
     let mut log = bench.create("/d", 0).log;
     let at = log.len() - 1;
@@ -388,7 +387,7 @@ fn learners_let_nobody_expire_and_report_whom_they_heard() {
     assert_eq!(pipeline.take_touched(), [(bench.session, 6000)], "once, with what it was granted last");
     assert_eq!(pipeline.sessions().next_expiry(), None);
     assert_eq!(pipeline.sessions_mut().expire(Instant(u64::MAX / 2)), []);
-    // One that is heard of and gone before the report is not in it.
+    // The report omits a session that was touched and then closed.
     assert_eq!(pipeline.touch(bench.session, ONE, Instant(8)), Err(SessionError::Moved));
     assert_eq!(pipeline.touch(bench.session, TWO, Instant(8)), Ok(()));
     let log = bench.send_bytes(OpCode::CLOSE_SESSION, &[]).log;
@@ -421,7 +420,7 @@ fn damaged_records_are_errors_or_transactions_and_nothing_else() {
             }
             let mut log = bench.send_bytes(op, &body).log;
             for _ in 0..dice.roll(3) {
-                // Not the zxid's upper bytes: behind a zxid of the far future nothing would be in order.
+                // Spare the zxid's upper bytes: after a zxid far in the future, every record would be out of order.
                 let at =
                     dice.pick(&[0, 8, 18, 19, 20, 28, 31]).max(dice.roll(1 + log.len() as u64 * 2) % (1 + log.len()));
                 if let Some(byte) = log.get_mut(at).filter(|_| !(12..20).contains(&at)) {

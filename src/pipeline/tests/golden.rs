@@ -1,8 +1,8 @@
-//! Byte for byte: what Apache's server logs and answers, and what we make of the same requests at the same time.
+//! Compares log records and responses byte for byte with Apache's, for the same requests and times.
 //!
-//! `apache_log.txt` was taken from Debian's ZooKeeper 3.8.0: a script sent it requests of every kind, and wrote down for each what
-//! was asked (the operation's number and the body), the payload of the log record, which is also the data of a PROPOSAL, and the
-//! answer without its length. `session` is a client's begin, `container` what the container manager did.
+//! `apache_log.txt` was recorded from Debian's ZooKeeper 3.8.0 by a script that sent every kind of request. Each entry
+//! has the request (opcode and body), the log record's payload and the response without its length. The payload is also
+//! the data of a PROPOSAL. `session` marks a new session, and `container` an action of the container manager.
 
 use super::*;
 use crate::wire::multi::create2s_of;

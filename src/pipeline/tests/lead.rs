@@ -1,4 +1,4 @@
-//! Leaders: epochs, learners' requests, and the way back from what was never committed.
+//! The leader's pipeline: epochs, forwarded requests and the rollback of uncommitted transactions.
 
 use std::collections::VecDeque;
 
@@ -183,7 +183,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     assert_eq!(bench.pipeline.sessions().owner(session), None);
     let at_ms = |ms: u64| Instant(far.0 + ms * 1000);
     assert_eq!(bench.pipeline.sessions_mut().expire(at_ms(9999)), []);
-    // A learner hears of it, and says what that is worth.
+    // A learner reports activity of the session, with its timeout.
     let touch =
         |bench: &mut Bench, session, ms| bench.pipeline.sessions_mut().touch_for(session, 20_000, LINK, at_ms(ms));
     assert_eq!(touch(&mut bench, session, 9999), Ok(()));
@@ -192,7 +192,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     assert_eq!(bench.pipeline.sessions_mut().expire(at_ms(32_000)), [session]);
     assert_eq!(touch(&mut bench, session, 33_000), Err(SessionError::Closing));
     assert_eq!(bench.pipeline.revalidate(at_ms(33_000), session, 20_000, LINK), Err(SessionError::Closing));
-    // It loses its office before the end is committed: then the session goes on.
+    // The leader steps down before the close is committed, so the session continues.
     let version = bench.pipeline.create_version();
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
@@ -202,7 +202,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     assert!(bench.pipeline.sessions().is_live(session));
     bench.pipeline.begin_epoch(Epoch(2), far);
     assert_eq!(bench.pipeline.revalidate(far, session, 20_000, LINK), Ok(None));
-    // What another learner hears comes from a connection that the session has left.
+    // Another learner reports activity on a connection that the session has left.
     let elsewhere = bench.pipeline.sessions_mut().touch_for(session, 40_000, Owner::learner(4), far);
     assert_eq!(elsewhere, Err(SessionError::Moved));
     assert_eq!(bench.pipeline.sessions_mut().expire(at_ms(22_000)), [session]);

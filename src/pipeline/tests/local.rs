@@ -104,7 +104,7 @@ fn an_upgrade_that_is_taken_back_leaves_a_local_session() {
     bench.pipeline.upgrade(NOW, MONO, session, &mut sink);
     bench.pipeline.rewind(&version, MONO);
     assert!(bench.pipeline.is_local(session) && !bench.pipeline.sessions().is_live(session));
-    // Another leader had heard of it, and commits it.
+    // Another leader has received the transaction, and commits it.
     bench.pipeline.follow(MONO, &log, &mut changes).expect("a record that can be followed");
     assert!(!bench.pipeline.is_local(session));
     assert_eq!(bench.pipeline.sessions().owner(session), Some(ONE));
@@ -144,7 +144,7 @@ fn ephemeral_on_local_session() {
     let (awaiting, mut out) = (Awaiting { session, xid: Xid(9), refused: Some(err), create2s: Vec::new() }, Vec::new());
     assert_eq!(answer_of(&followed, &awaiting, &mut out), Answered { err, close: false });
     assert_eq!(last_frame(&out).0, ReplyHeader { xid: Xid(9), zxid: done.zxid, err });
-    // What is not ephemeral it may write, though the leader has never heard of its session.
+    // The client may write persistent znodes, although the leader does not know its session.
     let plain = body_of(OpCode::CREATE, "/plain", 0);
     let forwarded = Request { op: OpCode::CREATE, body: &plain, ..forwarded };
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };

@@ -1,4 +1,5 @@
-//! A bench for the pipeline: requests in, answers and records out, decoded. The rules of Apache are in the files beside this one.
+//! A test harness that sends requests to the pipeline, and decodes its responses and records. The submodules test
+//! Apache's rules.
 
 mod follow;
 mod golden;

@@ -1,4 +1,4 @@
-//! Sessions whose passwords follow from a key, and what transactions do to that key.
+//! Session passwords that are derived from a key, and the transactions that change the key.
 
 use super::*;
 use crate::session::password as apaches;

@@ -1,5 +1,5 @@
-//! Random requests of several sessions, against what must hold whatever they are: contiguous zxids, records that decode and
-//! replay to the same digest, well-formed answers, and nothing left of what is refused.
+//! Checks invariants under random requests of several sessions. Zxids are contiguous, records replay to the same
+//! digest, responses are well-formed, and rejected requests leave no trace.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads: the other half of `FinalRequestProcessor`, `DataTree.setWatches`, and what watchers hear.
+//! Reads (`FinalRequestProcessor`), `DataTree.setWatches` and watch events.
 
 use super::*;
 use crate::wire::request::{PathKindRequest, SetWatchesRequest};
@@ -18,7 +18,7 @@ fn bench_with(paths: &[&str]) -> Bench {
     bench
 }
 
-/// Who of one watcher hears what of these changes.
+/// The events that these changes send to one watcher.
 fn heard(bench: &mut Bench, outcome: &Outcome) -> Vec<(EventType, String)> {
     let mut heard = Vec::new();
     for change in &outcome.changes {
@@ -367,7 +367,7 @@ fn a_request_whose_long_watch_is_refused_fails() {
     let add = bench.send(OpCode::ADD_WATCH, |out| PathKindRequest { path: long(19).into(), kind: 1 }.encode(out));
     assert_eq!(add.err(), ErrorCode::BAD_ARGUMENTS);
 
-    // A client that comes back looks again at what is refused, and is told then.
+    // A client that reconnects retries the rejected watches, and receives the error then.
     let seen = bench.pipeline.zxid();
     let request = |persistent: Vec<Cow<'static, str>>| SetWatchesRequest {
         relative_zxid: seen,

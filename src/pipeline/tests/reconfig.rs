@@ -1,4 +1,4 @@
-//! `reconfig`: who may, what comes of it, and in which order it is refused.
+//! `reconfig`: permissions, results and the order of its checks.
 
 use super::*;
 use crate::quorum::ChangeRules;
@@ -90,7 +90,7 @@ fn of_several_errors_the_first_is_told() {
         (enabled(), &bad, view(none), false, ErrorCode::BAD_ARGUMENTS),
         (enabled(), &joining("server.x=d:1:2;3"), view(none), false, ErrorCode::MARSHALLING_ERROR),
         (enabled(), &good, view(&[1, 4]), false, ErrorCode::NEW_CONFIG_NO_QUORUM),
-        // Who may change the znode comes last of all.
+        // The znode's ACL is checked last.
         (enabled(), &good, view(&[1, 2]), false, ErrorCode::NO_AUTH),
         (enabled(), &good, view(&[1, 2]), true, ErrorCode::OK),
         (

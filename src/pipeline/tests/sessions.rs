@@ -1,4 +1,5 @@
-//! Sessions through the pipeline: `ZooKeeperServer.createSession`, `reopenSession`, `closeSession`, and who may still ask.
+//! Sessions through the pipeline: `ZooKeeperServer.createSession`, `reopenSession`, `closeSession`, and which sessions
+//! may still send requests.
 
 use super::*;
 use crate::session::password;

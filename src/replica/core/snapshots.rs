@@ -28,7 +28,7 @@ impl Snapshots {
         self.trigger.logged(records, bytes);
     }
 
-    /// Marks a snapshot as running if one is due. If this returns true, the caller must see it through.
+    /// Marks a snapshot as running if one is due. If this returns true, the caller must later write or cancel it.
     pub(super) fn claim_if_due(&mut self) -> bool {
         let is_due = self.trigger.is_due() && !self.is_running;
         if is_due {

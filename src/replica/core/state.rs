@@ -165,7 +165,7 @@ impl Core {
         self.room.fits(self.open.cost_with(record_len) + reserve)
     }
 
-    /// Starts refusing writes if the disk is full, and records wait for space or the next one would have to.
+    /// Starts refusing writes if the disk is full and a record has to wait for space, now or with the next write.
     pub(crate) fn refuse_writes_if_full(&mut self, has_backlog: bool) {
         if self.room.is_disk_full() && (has_backlog || !self.has_room_for(SMALL_RECORD_LEN, SESSION_RESERVE_BYTES)) {
             self.room.mark_exhausted();

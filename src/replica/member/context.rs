@@ -24,7 +24,7 @@ pub(crate) type Step = Result<(), StepDown>;
 pub(crate) struct StepDown {
     /// The reason, for the log.
     pub(super) why: String,
-    /// A connection whose request was not accepted because of this. It is closed after the change of role.
+    /// A connection whose request was rejected because of the step down. It is closed after the change of role.
     pub(super) rejected: Option<ConnectionId>,
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::options::MemberOptions;
 use crate::time::Instant;
 
-/// The lease that the shards were told, and the detection of suspensions.
+/// The lease last sent to the shards, and the detection of process suspensions.
 pub(crate) struct Lease {
     /// `Instant(0)` without a lease.
     until: Instant,
@@ -20,7 +20,7 @@ pub(crate) struct Lease {
     gap_start: Option<Instant>,
 }
 
-/// A time of more than a tick without a lease. A shorter one ends no session: a waiting connection counts as active.
+/// More than a tick without a lease. A shorter gap expires no session, because a waiting connection counts as active.
 pub(super) enum Gap {
     None,
     Open,

@@ -58,9 +58,10 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     }
 }
 
-/// The configuration in `/zookeeper/config`, if it is newer than this server's files (lost, replaced or not writable). It counts as
-/// proposed, because the log does not show whether it was committed. It is ignored if the data comes from other machines, because this
-/// server must not connect to them. That cannot be if the leader has just sent the data.
+/// The configuration in `/zookeeper/config`, if it is newer than this server's files (lost, replaced or not writable).
+/// It counts as proposed, because the log does not show whether it was committed. It is ignored if the data comes from
+/// other machines, because this server must not connect to them. Data that the leader has just sent is exempt from this
+/// check.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

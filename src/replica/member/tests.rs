@@ -1,5 +1,5 @@
-//! Three replicas on a perfect network and perfect disks: the way through election, synchronisation and broadcast. What goes wrong
-//! on bad ones is the simulator's (`tests/sim`).
+//! Three replicas with a perfect network and perfect disks: election, synchronization and broadcast. The simulator
+//! (`tests/sim`) covers faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -57,15 +57,15 @@ struct World {
     told: BTreeMap<i64, Vec<ToShard>>,
     /// No log reaches back to where it could be cut.
     logs_begin_late: bool,
-    /// What the shards of each have heard last of how it stands.
+    /// By server: the last standing that its shards received.
     stood: BTreeMap<i64, Standing>,
     /// By server: where the snapshots stand that it has asked for, with the number of their sessions.
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
-    /// What says that a leader's state is installed, if that is to take long.
+    /// The withheld reports of a snapshot installation, if the test makes it slow.
     installing: Option<Vec<Event>>,
     /// Learners take their leader for one of Apache's, which accepts no signs of life and does not wait for an installation.
     has_apache_leader: bool,
-    /// Learners that do not say that they can use a key for sessions' passwords.
+    /// Learners that do not announce support for session password keys.
     without_keys: BTreeSet<i64>,
     /// The leader takes its learners for Apache's.
     has_apache_learners: bool,
@@ -437,7 +437,7 @@ impl World {
         assert_eq!(self.standings()[1], Standing::Leading);
     }
 
-    /// Server 2 loses all its followers and its office, and then nobody but 3 is there, whose log cannot be cut.
+    /// Server 2 loses all its followers and steps down. Then only server 3 is left, whose log cannot be truncated.
     fn leave_two(&mut self) {
         self.logs_begin_late = true;
         self.up = BTreeSet::from([2]);
@@ -482,7 +482,7 @@ fn three_servers_elect_one_and_all_hold_what_any_of_them_is_asked_to_write() {
     };
     for id in 1..=3 {
         let told = Milestone::ALL.iter().map(|milestone| reached(id, *milestone)).collect::<Vec<_>>();
-        // Proposed, acknowledged, committed, heard of the commit, applied.
+        // The counts are: proposed, acknowledged, committed, commits received, applied.
         assert_eq!(told, if id == 3 { [0, 6, 6, 0, 6] } else { [6, 6, 0, 6, 6] }, "server {id}");
     }
     let digests: Vec<_> = world.servers.values().map(|replica| replica.published_version().digest()).collect();
@@ -513,7 +513,7 @@ fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_a
     let replies = world.ask(1, ShardItem::Write(write), body);
     let [(ReplyKind::Answer(frame), frames)] = replies.as_slice() else { panic!("no answer: {replies:?}") };
     assert_eq!(frames[frame.clone()][16..20], (-119_i32).to_be_bytes(), "NOTREADONLY");
-    // 3526: nothing of this is history that a learner could be sent, or that could be voted with.
+    // ZOOKEEPER-3526: nothing of this is history that a learner could be sent, or that could be voted with.
     let server = &world.servers[&1];
     assert_eq!((member(server).history().last_record(), server.core().log_end()), (Zxid::ZERO, Zxid::ZERO));
 
@@ -550,7 +550,7 @@ fn every_member_writes_snapshots_whoever_leads() {
     }
 }
 
-/// A leader that lays down its office between the begin of a snapshot and the decision on its version writes the next one.
+/// A leader steps down after claiming a snapshot, before its version is committed. It must still write the next one.
 #[test]
 fn a_snapshot_that_was_lost_with_the_office_does_not_keep_the_next_from_being_written() {
     let mut world = World::new();
@@ -559,7 +559,7 @@ fn a_snapshot_that_was_lost_with_the_office_does_not_keep_the_next_from_being_wr
     for number in 1..=20 {
         world.create(3, session, number, &format!("/{number}"));
     }
-    // Nobody acknowledges any more, and the leader goes on until it is alone for too long.
+    // No follower acknowledges, and the leader continues until it times out.
     world.up = BTreeSet::from([3]);
     for number in 21..=60 {
         let (bodies, item) = creation(session, number, &format!("/{number}"), b"data");
@@ -592,7 +592,7 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
         let mut world = World::new();
         world.run(2_000);
         let session = world.open_session(3);
-        // It takes what it is given, and says no more when it has it.
+        // The log accepts records, but no longer reports them as durable.
         let given = world.logs[&id].0;
         world.logs.get_mut(&id).unwrap().1 = given;
         // Not for so long that the leader gives it up.
@@ -634,7 +634,7 @@ fn a_sync_waits_until_a_quorum_says_that_this_server_still_leads() {
     assert_eq!(world.answers(3).len(), 1);
 }
 
-/// 1277: the end of an epoch may come in the middle of anything that takes several transactions at once.
+/// ZOOKEEPER-1277: the end of an epoch may come in the middle of anything that takes several transactions at once.
 #[test]
 fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_office_and_nothing_else() {
     for left in 0..3 {
@@ -652,8 +652,8 @@ fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_office_and_
     }
 }
 
-/// An observer owes nobody an acknowledgement, so no leader gives it up when its disk is full: it has to know itself when it holds
-/// too much in memory.
+/// An observer sends no acknowledgments, so the leader does not drop it when its disk is full. The observer must limit
+/// its own backlog.
 #[test]
 fn an_observer_with_a_full_disk_stands_down_before_it_holds_too_much() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -772,8 +772,8 @@ fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
     assert_eq!(world.servers[&1].read_pause(), Duration::ZERO);
 }
 
-/// A leader hears of its followers' clients when they answer its pings. After a pause of its own it has heard of nobody for that
-/// long, and must not take that for their silence.
+/// A leader learns of client activity from its followers' ping responses. After its own pause it has no recent reports,
+/// and must not expire sessions because of that.
 #[test]
 fn a_pause_of_the_leader_ends_no_session_whose_client_a_follower_hears() {
     for pause in [3_000, 6_000, 8_000] {
@@ -868,7 +868,8 @@ fn what_waits_for_room_when_its_session_has_moved_is_refused_though_the_session_
     }
 }
 
-/// 2845: what a leader had proposed and nobody took is in its memory and its log when it comes back, and neither may keep it.
+/// ZOOKEEPER-2845: a former leader has an unacknowledged proposal in memory and in its log. Both must drop it when the
+/// server rejoins.
 #[test]
 fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
     let mut world = World::new();
@@ -911,20 +912,20 @@ fn a_log_that_cannot_be_cut_is_replaced_by_the_state_of_a_leader_that_has_none()
     let mut world = World::new();
     world.run(2_000);
     assert_eq!(world.standings()[2], Standing::Leading);
-    // The first that is ever written comes to nobody else.
+    // The very first transaction reaches no other server.
     world.leave_behind(Vec::new(), ShardItem::Connect(Connect::anew(CONNECTION, 30_000)));
     world.leave_two();
 }
 
-/// 4541, 4712, 4502: whoever leaves a role still has records on their way to its disk. It votes with what it has applied only when
-/// its log has that, too.
+/// ZOOKEEPER-4541, ZOOKEEPER-4712, ZOOKEEPER-4502: a server that leaves a role still has records in flight to its disk.
+/// It votes with its applied state only after the log has those records.
 #[test]
 fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
     world.create(3, session, 1, "/a");
-    // The log of server 1 takes what it is given, and says no more when it has it.
+    // The log of server 1 accepts records, but no longer reports them as durable.
     let given = world.logs[&1].0;
     world.logs.get_mut(&1).unwrap().1 = given;
     world.create(3, session, 2, "/b");
@@ -948,7 +949,8 @@ fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
 }
 
-/// Whoever connects to the quorum port can announce a packet of any length that is allowed: it costs what has come, and little of it.
+/// Any peer on the quorum port can announce a packet of the maximum length. Only received bytes may use memory, and
+/// only a few of them.
 #[test]
 fn a_stranger_at_the_quorum_port_holds_little_memory() {
     let mut world = World::new();

@@ -43,7 +43,7 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {
-        tracing::info!(target: "ensemble", took_ms, %zxid, "elected");
+        tracing::info!(target: "ensemble", took_ms, %zxid, "elected as leader");
         Role::Leading(Box::new(Leading::start(cx, options)))
     } else {
         tracing::info!(target: "ensemble", leader = outcome.leader.0, took_ms, %zxid, "leader elected");

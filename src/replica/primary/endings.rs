@@ -48,8 +48,8 @@ impl Endings {
         self.client(session) == Some(connection)
     }
 
-    /// Whether no close request is pending and no session is partly closed. An earlier release would keep such a
-    /// session alive.
+    /// Whether no close request is pending and no session is partly closed. An earlier release of this server would
+    /// keep such a session alive.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
@@ -102,7 +102,7 @@ impl Endings {
         self.line.push_back(session);
     }
 
-    /// Lets the sessions expire that have timed out at `now`.
+    /// Starts the expiry of the sessions that have timed out at `now`.
     pub(super) const fn set_due(&mut self, now: Instant) {
         self.due = now;
     }

@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn nobody_waits_long_for_those_who_do_not_come_back() {
-        // Two clients whose writes meet by chance, and one that is always there.
+        // Two clients whose writes sometimes coincide, and one that writes constantly.
         let mut gathering = Gathering::default();
         let (mut now, mut held) = (Instant(0), Duration::ZERO);
         for _ in 0..10_000 {

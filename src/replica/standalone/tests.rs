@@ -43,7 +43,7 @@ fn at(secs: u64) -> Now {
     Now { instant: Instant::default() + Duration::from_secs(secs), wall: WallTime(1_700_000_000_000) }
 }
 
-/// Makes durable whatever is to be, and returns what the shard is told.
+/// Makes all pending records durable, and returns the messages to the shard.
 fn run(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     let mut told = Vec::new();
     replica.settle(now);
@@ -118,7 +118,7 @@ fn a_connection_without_its_session_is_closed_when_its_client_is_heard() {
     let [ToShard::Published(published)] = told.as_slice() else { panic!("it is told something else") };
     let close = published.segments[0].replies[0].iter().map(|reply| (reply.connection, reply.kind.clone()));
     assert_eq!(close.collect::<Vec<_>>(), [(CONNECTION, ReplyKind::Close)]);
-    // It goes on over another connection: then the first does not keep it alive.
+    // The session moves to another connection, so the first one no longer keeps it alive.
     let second = ConnectionId { slot: 1, ..CONNECTION };
     let password = Some(crate::session::password(session));
     let connect = Connect { session, password, ..Connect::anew(second, 30_000) };
@@ -224,7 +224,7 @@ impl Log {
         errors
     }
 
-    /// As the disk says it, full or not.
+    /// Reports `more` bytes of log space, and whether the disk is full.
     fn room(&mut self, replica: &mut Replica, now: Now, more: u64, full: bool) {
         self.admit_through = self.given + more;
         replica.handle(now, Event::room(self.admit_through, full));

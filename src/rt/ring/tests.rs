@@ -1,4 +1,4 @@
-//! On the file system beside the build: this is about O_DIRECT, which a tmpfs may refuse.
+//! These tests use the file system of the build directory, because a tmpfs may refuse `O_DIRECT`.
 
 use std::thread;
 

@@ -1,7 +1,8 @@
 //! Limits the total size of the send queues of non-voting learners, separately for observers and for servers that no configuration names.
 //!
-//! Each connection queues its own copy of what is proposed or committed, so many learners that do not read multiply what clients write. One
-//! limit for each connection does not prevent that. Learners of one rank share a budget instead, and never use that of a higher rank.
+//! Each connection queues its own copy of every proposal or commit. Many learners that do not read would therefore
+//! multiply the memory of each write, even with a limit per connection. So learners of one rank share a budget, and
+//! never use the budget of a higher rank.
 
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;

@@ -1,4 +1,4 @@
-//! Sockets of the ensemble over the loopback: several servers' [`Peers`] on one executor, and others that are played by the test.
+//! Tests [`Peers`] over loopback sockets. Several servers run on one executor, and the test plays the others.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -51,7 +51,7 @@ fn options(my_id: i64, membership: &Arc<Membership>) -> PeerOptions {
     PeerOptions { handshake_timeout: LIMIT, ..PeerOptions::new(ServerId(my_id), membership.clone()) }
 }
 
-/// A server's part, and what it has heard.
+/// A server's peer connections, and the events that it has received.
 struct Server {
     peers: Peers,
     heard: VecDeque<Event>,
@@ -296,7 +296,7 @@ fn it_is_told_who_can_be_reached() {
         assert!(matches!(server.next().await, Event::PeerLost(ServerId(2))), "nobody listens");
         let theirs = Listener::bind(SocketAddr::from(([127, 0, 0, 1], their_port)), 8).expect("still free");
         let (other, _) = Other::accept(&theirs).await;
-        // As often as it was dialled in vain.
+        // Each failed connection attempt reports the peer as lost.
         loop {
             match server.next().await {
                 Event::PeerLost(ServerId(2)) => {}
@@ -309,7 +309,7 @@ fn it_is_told_who_can_be_reached() {
     });
 }
 
-/// A host that does not answer: its kernel drops who dials, as nobody accepts those that wait already.
+/// A host that does not answer. Its accept queue is full, so its kernel drops new connection attempts.
 struct Silent {
     port: Listener,
     waiting: Vec<Stream>,
@@ -334,7 +334,7 @@ impl Silent {
     }
 }
 
-/// Shorter than the pause after which a kernel says again that it would like to connect: a dial that was dropped is in vain.
+/// Shorter than the kernel's SYN retransmission delay, so a dropped connection attempt fails.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
 
 #[test]
@@ -372,7 +372,7 @@ fn a_connection_that_breaks_while_dials_still_wait_is_asked_for_again() {
         let options = PeerOptions { connect_timeout: CONNECT_TIMEOUT, ..options(1, &members) };
         let server = Server::start(options, vec![own]);
         server.notify(9, b"vote");
-        // Each time a dial begins that is still in vain when the next connection stands, and breaks.
+        // Each round starts a connection attempt that is still pending when the next connection opens and closes.
         for _ in 0..4 {
             let mut other = Other::dial(own_port, 9, their_port).await;
             assert_eq!(other.vote().await.as_deref(), Some(&b"vote"[..]));
@@ -392,7 +392,7 @@ async fn becomes(is_open: bool, address: SocketAddr) {
     timeout(LIMIT, change).await.unwrap_or_else(|| panic!("{address} is open: not {is_open} in time"));
 }
 
-/// Who connects there is heard.
+/// A peer can connect to that port and deliver its vote.
 async fn takes_votes(server: &mut Server, address: SocketAddr) {
     let other = Other::introduce(Stream::connect(address, LIMIT).await.expect("connects"), 9, 1).await;
     other.send(b"vote").await;
@@ -441,7 +441,7 @@ fn rubbish_and_floods_harm_nobody() {
         for _ in 0..200 {
             silent.push(connect(own_port).await);
         }
-        // What is no handshake, and one of a server with our own number.
+        // An invalid handshake, and a handshake with this server's own id.
         for rubbish in [&b"GET / HTTP/1.1\r\n\r\n........"[..], &[0xff; 64], &[0x80; 20]] {
             let stream = connect(own_port).await;
             stream.write_all(rubbish).await.expect("written");
@@ -454,7 +454,7 @@ fn rubbish_and_floods_harm_nobody() {
             other.stream.write_all(&length.to_be_bytes()).await.expect("written");
             assert_eq!(other.vote().await, None, "a frame of {length} bytes ends the connection");
         }
-        // Who sends without end is heard, and not all of it.
+        // A peer floods the port. Only some of its messages are delivered.
         let other = Other::dial(own_port, 9, their_port).await;
         let mut flood = Vec::new();
         for number in 0..5000_u32 {
@@ -512,7 +512,7 @@ fn a_stranger_is_answered_while_it_is_there() {
     });
 }
 
-/// What is sent to the first end comes out of the stream, which starts when it is asked for the second time.
+/// Pieces sent to the sender come out of the stream. The stream starts on the second request.
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
     let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();
@@ -559,7 +559,7 @@ fn learners_come_speak_and_go() {
             assert_eq!(heard.len(), 10 + 10_000_000 + 10);
             assert!(heard.starts_with(b"before it x") && heard.ends_with(b"x behind it"));
 
-            // What it takes of a state is told; one that goes by itself is told of, once.
+            // The progress of a snapshot transfer is reported. A learner that disconnects is reported once.
             let other = connect(port).await;
             let link = server.opened().await;
             let (state, start) = stream();

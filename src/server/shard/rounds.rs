@@ -103,8 +103,8 @@ impl Rounds {
 }
 
 impl State {
-    /// Fills the round after a long read. A connection with more requests joins the line instead of yielding, or it
-    /// would run in every round in addition to the admitted one.
+    /// Marks the round as full after a long read. A connection with more requests joins the line instead of yielding.
+    /// Otherwise it would run in every round, in addition to the admitted connection.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {

@@ -1,6 +1,6 @@
 //! Limits the memory of all watches. Beyond the limit, the connection with the most watches is closed.
 //!
-//! Rejecting new watches instead would let one client that fills the budget make the requests of all others fail.
+//! The alternative is to reject new watches. But then one client could fill the budget and make all other clients fail.
 
 use std::sync::atomic::Ordering;
 

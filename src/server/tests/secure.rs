@@ -28,7 +28,7 @@ fn next(stream: &mut impl Read) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-/// Opens a session or goes on with one; its id and password.
+/// Opens or resumes a session, and returns its id and password.
 fn greet(stream: &mut (impl Read + Write), session: SessionId, password: &[u8]) -> (SessionId, Vec<u8>) {
     let (last_zxid_seen, read_only) = (Zxid::ZERO, Some(false));
     let request =

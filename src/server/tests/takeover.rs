@@ -1,4 +1,4 @@
-//! Strangers who know a session's id try to take it over.
+//! Attackers that know a session's id try to take the session over.
 
 use std::net::SocketAddr;
 

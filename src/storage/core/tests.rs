@@ -1,4 +1,4 @@
-//! The core over a simulated disk, driven as its shell drives it.
+//! Tests the log core on a simulated disk, driven as the log thread drives it.
 
 mod background;
 mod kept;
@@ -127,7 +127,7 @@ impl Rig {
         durable.unwrap_or(0)
     }
 
-    /// What was given before is forgotten, as a replica does behind a cut; what may be given now is what was told since.
+    /// Resets the space accounting, as a replica does after a truncation. Only later reports grant space.
     fn count_anew(&mut self) {
         let is_change = |report: &Report| matches!(report, Report::Truncated { .. } | Report::Installed { .. });
         let at = self.reports.iter().rposition(is_change).expect("something was changed");
@@ -148,7 +148,7 @@ impl Rig {
         self.reports.iter().rev().find(told).expect("something was told")
     }
 
-    /// Cuts, and goes on numbering behind the cut as a new leader would: in the next epoch.
+    /// Truncates, and continues with zxids of the next epoch, as a new leader would.
     fn truncate(&mut self, to: i64) -> Report {
         self.core.handle(Command::Truncate { to: Zxid(to) });
         self.settle();
@@ -397,7 +397,7 @@ fn snapshots_are_whole_and_old_files_go_behind_them() {
     assert!(tail_of(&rig.disk, Zxid::ZERO).is_err());
 }
 
-/// To the record: a segment goes when the one behind it begins at or before the oldest snapshot that stays.
+/// A segment is removed exactly when the next one begins at or before the oldest retained snapshot.
 #[test]
 fn the_log_reaches_back_to_the_oldest_snapshot_and_no_segment_further() {
     let mut whole = Rig::new(Options { snapshots_retained: 0, ..options() });
@@ -434,7 +434,7 @@ fn a_snapshot_without_room_is_given_up_and_the_log_goes_on() {
     rig.check(10);
 }
 
-/// A name that was changed and not synced may change back in a power cut: what is void by it stays until it is durable.
+/// A power failure can undo a rename that was not synced. The files that it makes obsolete stay until it is durable.
 #[test]
 fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
     let (mut failed, mut replaced) = (0, 0);
@@ -455,7 +455,7 @@ fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
             failed += 1;
             // The process has ended, and the next one begins with what it sees; then the power goes.
             let mut log = unrepaired(&rig.disk, installed);
-            // As recovery says it.
+            // Set the repair that recovery would report.
             let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
             log.snapshots.installed = is_half_named.then_some(installed);
             rig.disk.cut_power_after(rig.disk.operations() + operations);
@@ -481,7 +481,8 @@ fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
     assert!(failed > 40 && replaced > 100, "{failed} failed, {replaced} of the images were of the new log");
 }
 
-/// 1154/1156, 1489: a cut takes what is behind the place, all of it and no more, wherever in a frame or a segment it lies.
+/// ZOOKEEPER-1154, ZOOKEEPER-1156, ZOOKEEPER-1489: a truncation removes exactly the records after its zxid, at any
+/// position in a frame or segment.
 #[test]
 fn a_log_is_cut_at_every_record_and_goes_on() {
     let mut whole = Rig::new(options());
@@ -503,7 +504,7 @@ fn a_log_is_cut_at_every_record_and_goes_on() {
         assert_eq!(rig.durable(), (1 << 32) + 3);
         let expected: Vec<i64> = (1..=to).chain((1 << 32) + 1..=(1 << 32) + 3).collect();
         assert_eq!(rig.records(Zxid::ZERO), expected);
-        // And again, behind what came behind the first cut, and before it.
+        // Truncate again: first within the records appended since, then before them.
         let disk = rig.disk.crash_image(to as u64);
         let mut again = Rig::over(disk, options());
         assert_eq!(again.truncate((1 << 32) + 2), Report::Truncated { through: Zxid((1 << 32) + 2) });
@@ -555,7 +556,7 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
     assert_eq!(rig.core.snapshots(), [Zxid(320)]);
     assert_eq!(tail_of(&rig.disk, Zxid(320)).expect("sound").0.end.zxid, Zxid(320));
 
-    // With all of the log there, snapshots behind the cut go.
+    // If the log is complete, snapshots after the truncation point are removed.
     let mut rig = Rig::new(Options { snapshots_retained: 0, ..options() });
     for _ in 0..4 {
         rig.append(10);
@@ -600,7 +601,7 @@ fn a_power_cut_within_a_cut_leaves_the_log_whole_or_cut() {
     assert!(outcomes.iter().all(|count| *count > 40), "{outcomes:?}");
 }
 
-/// 3701: a node whose cut failed must not go on.
+/// ZOOKEEPER-3701: a server must stop if a truncation fails.
 #[test]
 fn a_cut_without_room_is_the_last_word_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
@@ -617,7 +618,7 @@ fn a_cut_without_room_is_the_last_word_and_leaves_the_log_whole() {
     rig.disk.set_capacity(Some(rig.disk.used()));
     assert_eq!(rig.truncate(20), Report::Truncated { through: Zxid(20) }, "the prepared segment's room is enough");
     rig.check(20);
-    // Nor need there be one: two blocks will do, and the log goes on when there is room again.
+    // A truncation needs only two free blocks. The log continues when there is space again.
     let mut rig = Rig::over(rig.disk.restart(), options());
     rig.disk.set_capacity(Some(rig.disk.used() + (32 << 10)));
     assert_eq!(rig.truncate(10), Report::Truncated { through: Zxid(10) });
@@ -630,7 +631,7 @@ fn a_cut_without_room_is_the_last_word_and_leaves_the_log_whole() {
     rig.check(50);
 }
 
-/// The records behind a cut are still there, in the old segment. A witness must tell if the new one is lost.
+/// The truncated records remain in the old segment, so recovery must be able to detect the loss of the new one.
 #[test]
 fn a_lost_segment_behind_a_cut_is_noticed() {
     let mut rig = Rig::new(options());
@@ -676,7 +677,7 @@ fn a_snapshot_takes_the_place_of_everything_whether_newer_or_older() {
         assert!(tail_of(&rig.disk, Zxid(installed - 1)).is_err(), "the old log is void");
         let kinds = rig.disk.files().into_keys().filter(|name| name.contains("install") || name == NEW_NAME);
         assert_eq!(kinds.count(), 0);
-        // Cut back to the snapshot, and installed anew.
+        // Truncate back to the snapshot, and install again.
         assert_eq!(rig.truncate(installed), Report::Truncated { through: Zxid(installed) });
         let source = Box::new(Numbers { zxid: Zxid(installed), given: 0 });
         rig.core.handle(Command::Install { source, log_id: 0xcafe });

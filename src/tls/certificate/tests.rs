@@ -1,4 +1,4 @@
-//! Against the certificates of `tests/stores`, and what Java says of them.
+//! Parses the certificates in `tests/stores`, and compares the results with Java's.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,5 +1,5 @@
-//! The map against a model: random edits, versions held and dropped at random, every held version checked in full
-//! against what it was when it was cut, and after each reclaim the nodes alive counted against the nodes reachable.
+//! Compares the map with a model under random edits, while versions are held and dropped at random. Every held version
+//! must keep its contents. After each reclaim, the live nodes must equal the reachable ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,5 +1,5 @@
-//! A tree that is loaded in parts is the tree that transactions made, however its znodes are spread over parts, and goes on as
-//! it does.
+//! A tree loaded in parts equals the tree that transactions built, for any split into parts. It also behaves the same
+//! afterwards.
 
 use super::rules::World;
 use super::*;
@@ -104,7 +104,7 @@ fn in_parts_it_is_the_same_tree() {
                 assert_eq!(*first.get_or_insert_with(|| walked.clone()), walked, "another order, with {parts} parts");
             }
 
-            // It goes on, and back, as any tree.
+            // It applies and rewinds transactions like any other tree.
             let before = (loaded.view().digest(), loaded.view().node_count());
             let version = loaded.create_version();
             let mut changes = Vec::new();

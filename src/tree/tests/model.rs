@@ -1,6 +1,6 @@
-//! Random transactions against a plain model, written for plainness alone: a sorted map from path to znode, with the rules of
-//! Apache's `DataTree` spelled out. Versions are held for a while and compared again, the newest state is rewound now and
-//! then, and everything that is counted beside the znodes is counted anew every few steps.
+//! Compares the tree with a simple model under random transactions. The model is a sorted map from path to znode, with
+//! the rules of Apache's `DataTree`. The test also compares older versions, rewinds the newest state, and regularly
+//! recounts all derived totals.
 
 use super::*;
 use crate::wire::acl::{Acl, Id, Perms};

@@ -1,5 +1,5 @@
-//! A log that Apache's own server wrote, replayed: the digest behind each transaction is the one it computed, and at the end
-//! every znode, its stat and its list are as its clients saw them. `apache/make.py` made the files.
+//! Replays a log that Apache's server wrote. The digest after each transaction must match Apache's. At the end, every
+//! znode, stat and list must match what its clients saw. `apache/make.py` created the files.
 
 use serde_json::Value;
 
@@ -116,7 +116,7 @@ fn each_znode_is_as_apaches_clients_saw_it() {
     let count = |name: &str| counts[name].parse::<usize>().expect("a number");
     assert_eq!(count("zk_znode_count"), view.node_count());
     assert_eq!(count("zk_ephemerals_count"), view.ephemeral_count());
-    // Until its next start Apache goes on counting the usage of a quota as long as it was when its znode came to be.
+    // Until it restarts, Apache counts a quota's usage data with the length that it had when its znode was created.
     let usage = view.znode("/zookeeper/quota/a/zookeeper_stats").and_then(Znode::data).expect("a quota's usage");
     let grown = usage.len() - b"count=1,bytes=1".len();
     assert_eq!((count("zk_approximate_data_size") + grown) as u64, view.approximate_data_size());
@@ -143,7 +143,7 @@ fn a_replay_over_a_later_state_ends_the_same() {
     }
 }
 
-/// Whatever a log says, as long as it is made of transactions, the tree neither panics nor loses its invariants.
+/// No sequence of well-formed transactions makes the tree panic or break its invariants.
 #[test]
 fn spoilt_transactions_spoil_nothing() {
     let mut encoded = Vec::new();

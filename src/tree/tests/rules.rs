@@ -329,7 +329,7 @@ fn what_is_below_a_quota_is_counted_once() {
         let path = format!("/a/b/c/{number}");
         apply(&mut world, OpCode::CREATE2, &create(&path, b"123", CreateKind::Persistent, -1));
     }
-    // Usage is counted anew whenever the znode comes to be.
+    // Usage is recounted whenever the znode is created.
     let recounted = |world: &mut World, subject: &str| {
         let path = format!("/zookeeper/quota{subject}/zookeeper_stats");
         apply(world, OpCode::CREATE2, &create(&path, b"", CreateKind::Persistent, -1));

@@ -53,7 +53,7 @@ fn another_history_loses_everything_whatever_its_zxids_are() {
     let mut younger = World::new();
     (0..20).for_each(|number| drop(younger.create(&format!("/new{number}"), "")));
     assert!(lost(&own, &younger).is_some(), "its root has changed later, but nothing is left of this state");
-    // A client that makes its paths anew does not make them the same.
+    // Recreated znodes differ from the originals, although their paths are the same.
     (0..20).for_each(|number| drop(younger.delete(&format!("/new{number}"))));
     ["/a", "/b"].iter().for_each(|path| drop(younger.create(path, "data")));
     assert!(lost(&own, &younger).is_some());

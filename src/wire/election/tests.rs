@@ -1,4 +1,4 @@
-//! Captured bytes of a real server, the tolerated versions, and bytes that nobody sends.
+//! Bytes captured from a real server, the tolerated versions, and malformed input.
 
 use super::*;
 
@@ -124,7 +124,7 @@ fn handshakes_that_are_none() {
         let word = if text == "a:1||b:2" { "" } else { text };
         assert_eq!(Hello::read(&hello_bytes(HELLO_V1, 1, text)), address(word), "{text}");
     }
-    // A length that lies is refused before anything of that length has to arrive.
+    // An invalid length is rejected before its payload arrives.
     let mut bytes = hello_bytes(HELLO_V1, 1, "a:1");
     bytes[16..20].copy_from_slice(&i32::MAX.to_be_bytes());
     assert_eq!(Hello::read(&bytes[..20]), Err(E::AddressesLength(i32::MAX)));
@@ -161,14 +161,14 @@ fn notifications_of_all_versions() {
     let v1 = decode(&v1).unwrap();
     assert_eq!((v1.version, v1.peer_epoch, v1.election_epoch, v1.config), (0, 5, 11, None));
 
-    // A version that says there is no configuration, and a later one, which is read as 2.
+    // A version without a configuration, and a later version, which is read as 2.
     let mut other = full.clone();
     other[36..40].copy_from_slice(&1_i32.to_be_bytes());
     assert_eq!(decode(&other).map(|it| (it.version, it.config)), Ok((1, None)));
     other[36..40].copy_from_slice(&3_i32.to_be_bytes());
     assert_eq!(decode(&other).unwrap().config.as_deref(), Some(captured::CONFIG));
 
-    // Bytes behind the configuration are ignored.
+    // Bytes after the configuration are ignored.
     other.push(0);
     assert_eq!(decode(&other).unwrap().config.as_deref(), Some(captured::CONFIG));
 
@@ -185,7 +185,7 @@ fn notifications_of_all_versions() {
     }
 }
 
-/// ZOOKEEPER-4787: the configuration is UTF-8 whatever the platform says, and what is not UTF-8 does not break the vote.
+/// ZOOKEEPER-4787: the configuration is UTF-8 on every platform, and invalid UTF-8 does not break the vote.
 #[test]
 fn config_is_utf8_4787() {
     let text = "server.1=zk-\u{e4}\u{2603}:1:2\nversion=0";

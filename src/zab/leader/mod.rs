@@ -446,7 +446,7 @@ impl Leader {
                 let identities = packet.authinfo.unwrap_or_default();
                 self.act(LeaderAction::Request { link: id, request, identities });
             }
-            // Apache logs a warning and goes on.
+            // Apache logs a warning and continues.
             _ => {}
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The leader's rules, one by one, as the learners' packets bring them out. Names begin with the ZooKeeper issue they are about.
+//! Tests each rule of the leader with scripted learner packets. A test's name begins with its ZooKeeper issue, if any.
 
 use bytes::Bytes;
 
@@ -90,7 +90,7 @@ fn new() -> Leader {
     Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7))
 }
 
-/// Server 2 has said who it is on link A; the epoch is decided.
+/// Server 2 has identified itself on link A, and the epoch is decided.
 fn decided() -> Leader {
     let mut leader = new();
     leader.link_opened(NOW, A);
@@ -147,7 +147,7 @@ fn propose(leader: &mut Leader, counter: u32) -> Zxid {
     zxid
 }
 
-/// 1291: the leader saves the epoch before it proposes it.
+/// ZOOKEEPER-1291: the leader saves the epoch before it proposes it.
 #[test]
 fn zk1319_zk1291_the_epoch_is_saved_before_it_is_said() {
     let mut leader = decided();
@@ -161,13 +161,13 @@ fn zk1319_zk1291_the_epoch_is_saved_before_it_is_said() {
     assert_eq!(actions(&mut leader), [sent(A, said.clone()), sent(B, said)]);
 }
 
-/// 1343: also above what the learners have accepted, whatever the leader has.
+/// ZOOKEEPER-1343: the new epoch also exceeds those that the learners have accepted, regardless of the leader's own.
 #[test]
 fn zk1343_the_epoch_is_above_all_that_a_quorum_has_accepted() {
     let mut leader = new();
     leader.link_opened(NOW, A);
     leader.link_opened(NOW, B);
-    // An observer is heard, but does not count.
+    // An observer is accepted, but does not count.
     assert_eq!(feed(&mut leader, B, info(PacketType::OBSERVERINFO, 4, 8)), []);
     let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(9)), current: None };
     assert_eq!(feed(&mut leader, A, follower_info(2, 6)), [save]);
@@ -310,7 +310,7 @@ fn after_the_epochs_quorum_even_a_longer_tail_may_join_and_is_cut() {
     assert_eq!(caused[0], sent(B, packet(PacketType::TRUNC, zxid(4, 7))));
 }
 
-/// 335, 1081: what a leader begins with is its own history of the new epoch, by its saved epoch.
+/// ZOOKEEPER-335, ZOOKEEPER-1081: what a leader begins with is its own history of the new epoch, by its saved epoch.
 #[test]
 fn zk4643_zk335_zk1081_the_leaders_own_vote_waits_for_its_current_epoch() {
     let mut leader = synchronising();
@@ -342,7 +342,8 @@ fn zk4685_an_ack_that_overtakes_new_leaders_is_not_taken_for_it() {
     assert!(is_closed(&feed(&mut leader, A, packet(PacketType::REQUEST, START)), A, "instead of the ACK of NEWLEADER"));
 }
 
-/// 4394: and what is only proposed, for Apache's learners before 3.9.3 forget at NEWLEADER what they were proposed before.
+/// ZOOKEEPER-4394: and what is only proposed, for Apache's learners before 3.9.3 forget at NEWLEADER what they were
+/// proposed before.
 #[test]
 fn zk3104_zk4394_history_goes_before_new_leader_and_live_traffic_behind_it() {
     let mut leader = established();
@@ -405,7 +406,7 @@ fn a_proposal_is_committed_when_a_quorum_has_it_and_all_before_it() {
         actions(&mut leader),
         [sent(A, packet(PacketType::COMMIT, first)), LeaderAction::Commit { through: first }]
     );
-    // Ignored: the second ACK of the synchronisation, what is committed, what was never proposed.
+    // Ignored: the second ACK of the synchronization, and ACKs for committed or never proposed zxids.
     for zxid in [START, first, zxid(5, 3), zxid(9, 1), zxid(4, 7)] {
         assert_eq!(feed(&mut leader, A, ack(zxid)), [], "{zxid}");
     }
@@ -450,7 +451,7 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
     let first = propose(&mut leader, 1);
     actions(&mut leader);
     feed(&mut leader, A, ack(first));
-    // It comes again, and is told to cut the very proposal before it gets it again.
+    // The learner reconnects, and must truncate that proposal before it receives it again.
     let caused = join(&mut leader, B, follower_info(2, 5), first, &history());
     assert!(is_closed(&caused, A, "reconnected"));
     assert_eq!(
@@ -626,7 +627,7 @@ fn no_room_is_made_for_strangers_and_for_promises_out_of_reach() {
     assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
 }
 
-/// Whoever can reach the quorum port could use the epochs up otherwise.
+/// Otherwise any peer that reaches the quorum port could exhaust the epochs.
 #[test]
 fn a_member_raises_the_epoch_a_little_only_and_a_stranger_not_at_all() {
     let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
@@ -754,7 +755,7 @@ fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earl
     leader.propose(NOW, later, Bytes::new(), true);
     leader.durable(later);
     actions(&mut leader);
-    // No pong has come: that a quorum took a later proposal says as much.
+    // No pong has arrived, but a quorum's acknowledgment of a later proposal proves the same.
     let caused = feed(&mut leader, A, ack(later));
     let to_a = |kind, zxid| sent(A, packet(kind, zxid));
     assert_eq!(
@@ -831,7 +832,7 @@ fn the_oldest_silent_connection_gives_way_then_the_oldest_stranger_and_never_a_m
     assert_eq!(actions(&mut leader), []);
     join(&mut leader, C, follower_info(3, 4), zxid(4, 7), &history());
     assert!(leader.has_link(A) && leader.has_link(B) && leader.has_link(C) && !leader.has_link(LinkId(10)));
-    // All of them have said who they are.
+    // All of them have identified themselves.
     for link in 11..10 + LINKS_MAX as u32 - 2 {
         feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 1000 + i64::from(link), 4));
     }
@@ -990,8 +991,8 @@ fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease(
     assert_eq!(actions(&mut leader), [answer.clone(), answer]);
 }
 
-/// A session that leaves a learner is named in a ping at once, one that the learner goes on to hear of in the next; never behind the
-/// answer to a client that has come back with it.
+/// A ping tells a learner at once that a session has left it. If the learner keeps reporting that session, the next
+/// ping repeats this. The notice never follows the response to a client that has returned with the session.
 #[test]
 fn a_learner_is_told_which_sessions_have_left_it() {
     let mut leader = established();

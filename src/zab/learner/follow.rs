@@ -80,7 +80,7 @@ impl Learner {
             | PacketType::TRUNC
             | PacketType::NEWLEADER
             | PacketType::LEADERINFO => Err(Refusal::protocol(format!("unexpected packet {kind:?} while following"))),
-            // Apache logs a warning and goes on.
+            // Apache logs a warning and continues.
             _ => Ok(()),
         }
     }

@@ -106,7 +106,8 @@ impl Learner {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }
 
-    /// Whether going back to `zxid` suggests that the leader has lost its data, while no history ids can tell.
+    /// Whether truncating to `zxid` suggests that the leader has lost its data. Used when the history ids cannot
+    /// decide.
     ///
     /// A later leader often discards the end of an earlier epoch. It is rare that a leader discards everything, or
     /// records of its own epoch.

@@ -18,7 +18,7 @@ use crate::zab::QUESTIONS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// When the newest answered question was sent.
+    /// When the learner sent the newest question that the leader has answered.
     start: Option<Instant>,
     /// When the unanswered questions were sent, oldest first.
     questions: VecDeque<Instant>,

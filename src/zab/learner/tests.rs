@@ -1,4 +1,4 @@
-//! The learner's rules, one by one, as the leader's packets bring them out. Names begin with the ZooKeeper issue they are about.
+//! Tests each rule of the learner with scripted leader packets. A test's name begins with its ZooKeeper issue, if any.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn leader_info(zxid: Zxid) -> QuorumPacket {
     QuorumPacket::with_data(PacketType::LEADERINFO, zxid, Bytes::from_static(&[0, 1, 0, 0]))
 }
 
-/// A record with something behind it.
+/// A record padded to `len` bytes.
 fn long_record(zxid: Zxid, len: usize) -> Bytes {
     let mut data = record((zxid, 1)).to_vec();
     data.resize(len, 0);
@@ -181,12 +181,12 @@ fn zk4646_zk3911_zk3023_new_leader_is_acknowledged_after_the_history_is_durable(
     assert_eq!(actions(&mut learner), [ack(START)]);
 }
 
-/// 1282: at NEWLEADER, not at UPTODATE.
+/// ZOOKEEPER-1282: at NEWLEADER, not at UPTODATE.
 #[test]
 fn zk4643_zk4785_zk1282_current_epoch_is_saved_after_the_history_and_before_the_ack() {
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
-    // Not even a stray report lets it go on.
+    // Not even a stray report lets it continue.
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), []);
     learner.durable(NOW, zxid(4, 8));
@@ -467,8 +467,8 @@ fn new_leader_has_to_be_of_this_epoch_and_brings_the_configuration() {
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
 }
 
-/// What is proposed in the leader's own term may come to nothing. A version of any other epoch is not: a later one is of files that
-/// outlived their data, under an Apache leader.
+/// A version proposed in the leader's own term may never commit. A version of any other epoch is activated. One of a
+/// later epoch comes from files that outlived their data, under an Apache leader.
 #[test]
 fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() {
     for (version, is_activated) in [("500000000", true), ("500000007", false), ("400000007", true), ("900000007", true)]
@@ -620,7 +620,7 @@ fn what_waits_is_bounded() {
     }
 }
 
-/// What is in the log has to be readable at the next start: a server that has logged a record which nobody can apply starts no more.
+/// The log must be readable at the next start. A server that has logged an invalid record could not start again.
 #[test]
 fn a_record_that_cannot_be_read_is_not_logged() {
     let unreadable = |zxid: Zxid| {
@@ -658,7 +658,7 @@ fn an_epoch_that_has_no_next_is_refused() {
     }
 }
 
-/// Whoever answers at the leader's address could use up the epochs of all members otherwise.
+/// Otherwise any peer at the leader's address could exhaust the epochs of all members.
 #[test]
 fn one_leader_alone_raises_the_epoch_a_little_only() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {

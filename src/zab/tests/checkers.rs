@@ -1,4 +1,4 @@
-//! What has to hold whatever happens, checked from outside: the checkers know logs and disks, and nothing of the machines.
+//! The safety invariants. The checkers see only logs and disks, not the internals of the state machines.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! Several servers with their leaders and learners, wired by a seeded scheduler. Only unit tests use it.
 //!
-//! The model: a server is a log (its tree is the applied part of it), epoch files and a disk that works off a queue in order; a
-//! crash keeps what the disk has done, with a random part of the queue done but not reported, and loses all else. Links are
-//! FIFO, different links are not ordered; a cut link loses what was on its way, and each end learns of it at a time of its own.
-//! Elections are an oracle that is usually right and sometimes not: safety must not depend on it. Time runs at random.
+//! A server is a log, epoch files and a disk that processes a queue in order. Its tree is the applied part of the log.
+//! A crash keeps completed operations and a random part of the queue, and loses everything else. Each link is FIFO, but
+//! different links are not ordered. A cut link loses its messages, and each end notices at a different time. Elections
+//! are an oracle that is sometimes wrong, because safety must not depend on them. Time advances at random.
 //!
 //! `canonical` is everything that is committed, in order; it only grows, and the `checkers` compare all else with it.
 
@@ -119,7 +119,7 @@ struct Wire {
     to_learner: VecDeque<Message>,
 }
 
-/// What came about in a run, so that a test can see that it tests something.
+/// Counts the events of a run, so that a test can check its coverage.
 #[derive(Clone, Copy, Default, Debug)]
 pub(in crate::zab) struct Marks {
     pub(in crate::zab) committed: usize,
@@ -259,7 +259,7 @@ impl Cluster {
                 if idle >= 3 {
                     return;
                 }
-                // It has to go on from here, too.
+                // The cluster must make progress from here, too.
                 self.some_client_writes();
                 self.some_client_syncs();
                 idle += 1;
@@ -595,7 +595,7 @@ impl Cluster {
             [leader] => {
                 let Role::Leading(machine, _) = &self.nodes[&leader].role else { unreachable!() };
                 let epoch = machine.epoch();
-                // Who has accepted a later epoch cannot follow until there is a new leader, as with Apache.
+                // A server that has accepted a later epoch cannot follow until there is a new leader, as in Apache.
                 let stuck = machine.phase() == LeaderPhase::Established
                     && looking.iter().any(|id| self.nodes[id].disk.accepted > epoch);
                 if stuck {
@@ -678,7 +678,7 @@ impl Cluster {
     fn restart_node(&mut self, id: ServerId) {
         let node = self.node(id);
         node.log.clone_from(&node.disk.log);
-        // What is applied after a restart may be anything up to the log's end: it is told by the next leader.
+        // After a restart, any prefix of the log may be applied. The next leader decides which.
         node.applied = 0;
         node.role = Role::Looking;
     }

@@ -1,4 +1,4 @@
-//! Chance, from a seed.
+//! A seeded random number generator.
 
 /// splitmix64: all that is random here.
 pub(in crate::zab) struct Random(pub(in crate::zab) u64);

@@ -1,4 +1,4 @@
-//! Transactions as the log and a proposal carry them: to the machines of ZAB, a zxid and bytes.
+//! Builds test transactions as the log and proposals carry them. ZAB sees only their zxid and bytes.
 
 use bytes::Bytes;
 

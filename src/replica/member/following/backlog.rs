@@ -27,7 +27,7 @@ pub(super) struct Backlog {
     open_records: u64,
     /// Batches that wait for log space, oldest first, with their record counts.
     held: VecDeque<(Batch, u64)>,
-    /// Whether no batch was held at least once since serving began.
+    /// Whether the backlog has been empty at least once since serving began.
     has_caught_up: bool,
 }
 

@@ -16,7 +16,7 @@ pub(super) struct Reconfiguration {
     requested_by: Option<SessionId>,
     /// Whether the open batch holds the answer to that client.
     is_answer_open: bool,
-    /// Whether this server waits to hear that a quorum has saved a reconfiguration of its client.
+    /// Whether this server waits for confirmation that a quorum has saved its client's reconfiguration.
     awaits_quorum: bool,
     leaves: Option<StepDown>,
 }
@@ -36,8 +36,8 @@ impl Reconfiguration {
     /// Call this when a configuration is activated. If a client of this learner asked for it, and the leader stays,
     /// returns the session in whose name the caller must send a `sync`. The answer to the client waits for that `sync`.
     ///
-    /// The leader answers it when a quorum has answered a later ping or acknowledged a later proposal. A later leader
-    /// could not tell.
+    /// The leader answers the `sync` when a quorum has answered a later ping or acknowledged a later proposal. A new
+    /// leader could not give that confirmation.
     pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
         let session = self.requested_by.take().filter(|_| leader_stays);
         self.awaits_quorum |= session.is_some();

@@ -9,8 +9,9 @@
 //! so the member follows, and the storage keeps the replaced files. There are two exceptions. A history that began later never replaces an
 //! older one, even if it has reached a later epoch. And data of a standalone server has no epoch that a vote could compare.
 //!
-//! A member that has refused keeps its data, serves nobody, and takes no part in elections, so the others go on without it. From time
-//! to time it looks for a leader again, without a vote: the operator may have given the ensemble another state meanwhile.
+//! A member that has refused keeps its data, serves no clients and sits out elections, so the others continue without
+//! it. It periodically looks for a leader again, without a vote, because the operator may have changed the ensemble's
+//! state.
 
 use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::replica::member::advice::{discard_command, names};

@@ -5,13 +5,14 @@
 //! it. The clients connect again, keep their sessions, and receive Apache's passwords. The new server waits for that, unless it is needed for a
 //! quorum (`zab::leader::keys`).
 //!
-//! All of this follows from the replicated state, so a new leader goes on where the last one stopped.
+//! All of this follows from the replicated state, so a new leader continues where the last one stopped.
 
 use crate::ids::Zxid;
 use crate::replica::core::{Core, clients};
 use crate::zab::{KeyPlan, Leader};
 
-/// What the members require now. Call it when a member connects, and periodically because the configuration may change.
+/// The change to the session key that the members now require. Call it when a member connects, and periodically because
+/// the configuration may change.
 pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
     let pipeline = core.pipeline();
     if pipeline.is_leading() && pipeline.has_to_withdraw_key() {
@@ -32,8 +33,8 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "session password key withdrawn, closing connections so that clients get Apache's passwords: a server does not support the \
-                 key, or has zoo.sessionPasswords=apache"
+                "session password key withdrawn because a server does not support it or has zoo.sessionPasswords=apache; \
+                 closing connections so that clients get Apache-compatible passwords"
             );
             clients::close_users_of_key(core);
         }

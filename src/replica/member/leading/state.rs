@@ -368,7 +368,7 @@ impl Leading {
             "a learner needs a snapshot at {zxid}, but the committed state is at {at}"
         );
         let sessions = cx.core.pipeline().sessions_at(at);
-        // The learner may lead before it hears more of this leader, and then has to complete the reconfiguration.
+        // The learner may become leader before it receives another packet, and must then complete the reconfiguration.
         let configuration = cx.configurations.last_seen().filter(|newest| newest.version <= at.0).cloned();
         self.links.emit_in_order(cx.core, link, Action::SnapshotToLink { link, version, sessions, configuration });
     }
@@ -703,9 +703,9 @@ impl Leading {
         self.finish_reconfiguration_if_saved(cx)
     }
 
-    /// Answers the client that asked for a reconfiguration when this server and a quorum of the new configuration have
-    /// saved it, and steps down if that is planned. It does not wait for the quorum to do so: its learners have gone, or
-    /// it has waited for them long enough.
+    /// Answers the client that asked for a reconfiguration, once this server and a quorum of the new configuration have
+    /// saved it. A planned step down waits only for this server's save: by then the learners have left, or the wait for
+    /// them has timed out.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

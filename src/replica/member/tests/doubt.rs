@@ -1,4 +1,4 @@
-//! A member that joins again: with a mark that its history is in doubt, or without a name for it.
+//! A member rejoins with its history marked as in doubt, or without a history id.
 
 use super::*;
 use crate::replica::member::disk::Disk;

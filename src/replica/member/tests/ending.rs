@@ -1,4 +1,4 @@
-//! Ends of sessions that take several transactions: 1 and 2 follow, 3 leads.
+//! Session closes that take several transactions. Servers 1 and 2 follow, and 3 leads.
 
 use super::*;
 
@@ -96,7 +96,7 @@ fn a_session_that_expires_loses_its_connection_when_its_end_begins() {
     }
 }
 
-/// The epoch ends in the middle, and with it the office of the leader.
+/// The epoch runs out in the middle of the close, so the leader steps down.
 #[test]
 fn the_next_leader_completes_a_long_end() {
     // The session and its ephemerals are eight transactions, its end five.

@@ -1,4 +1,4 @@
-//! Passwords that follow from a key, in an ensemble whose members can all use one, or not. Server 3 leads.
+//! Session password keys, in ensembles where all or only some members support them. Server 3 leads.
 
 use super::*;
 use crate::session::password as apaches;
@@ -48,7 +48,7 @@ impl World {
         self.connects(id, Connect::anew(CONNECTION, 60_000)).expect("a session")
     }
 
-    /// What a client is told that comes to this server with a password; nothing if it is wrong.
+    /// The response to a client that connects to this server with a password. There is none if the password is wrong.
     fn comes(&mut self, id: i64, session: SessionId, password: Password) -> Option<Password> {
         let connect = Connect { session, password: Some(password), ..Connect::anew(SECOND, 60_000) };
         self.connects(id, connect).map(|(_, password)| password)

@@ -113,7 +113,7 @@ fn a_leader_that_is_removed_is_followed_by_the_one_that_it_names_and_follows_it(
     world.create(2, session, 1, "/a");
 }
 
-/// Its clients have to hear of it: the others will end their sessions, and give what they held to others.
+/// Its clients must find out, because the other servers will expire their sessions and release their locks.
 #[test]
 fn a_leader_that_is_removed_and_alone_serves_nobody() {
     let mut world = led();
@@ -204,7 +204,8 @@ fn without_reconfig_enabled_everybody_keeps_his_own() {
     assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
 }
 
-/// Apache's leaders before ZOOKEEPER-3829 give it to what their files say, whatever `reconfigEnabled` is.
+/// Before ZOOKEEPER-3829, Apache's leaders give this version to the configuration from their files, regardless of
+/// `reconfigEnabled`.
 #[test]
 fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_the_first_version_of_its_epoch() {
     let mut world = World::new();
@@ -217,7 +218,8 @@ fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_th
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
 }
 
-/// Seed 32808: a member that had a state with a reconfiguration led by an older one, because its leader went before it had said more.
+/// Seed 32808: a member's state contained a reconfiguration, but it led with an older configuration. Its leader had
+/// failed right after sending that state.
 #[test]
 fn a_state_brings_the_reconfiguration_that_is_part_of_it() {
     let mut world = led();

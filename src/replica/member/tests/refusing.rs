@@ -1,4 +1,4 @@
-//! A server that stood alone becomes one of three.
+//! A standalone server becomes one of three members.
 
 use super::*;
 use crate::ids::HistoryId;
@@ -122,7 +122,7 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
         assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
         let session = world.open_session(2);
         (1..=2).for_each(|xid| world.create(2, session, xid, &format!("/new{xid}")));
-        // Server 1 is a follower or leader of nobody, and finds that out.
+        // Server 1 starts, and ends up neither following nor leading.
         world.up.insert(1);
         world.run(100_000);
         assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "{terms} terms: {:?}", world.standings());

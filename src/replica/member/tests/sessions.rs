@@ -65,7 +65,7 @@ fn a_session_that_goes_on_at_another_member_leaves_its_connection_at_once() {
             world.come(second, session);
             assert!(world.is_closed(first, CONNECTION), "{role}: from {first} to {second}");
             assert!(!world.is_closed(second, SECOND), "{role}: from {first} to {second}");
-            // And back again, before the first server has heard anything else.
+            // The session moves back before the first server has received any other message.
             world.come(first, session);
             assert!(world.is_closed(second, SECOND), "{role}: from {second} back to {first}");
             world.run(1_500);
@@ -90,7 +90,7 @@ fn the_end_of_a_session_reaches_its_connection_whoever_asks_for_it() {
     }
 }
 
-/// The client on the connection that the session has left may believe that it holds its locks, and need not say anything for long.
+/// The client on the old connection may believe that it still holds its locks, and may stay silent for a long time.
 #[test]
 fn the_end_and_the_return_of_a_session_close_the_connection_that_it_has_left() {
     for role in ["participant", "observer"] {

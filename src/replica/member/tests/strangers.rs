@@ -1,4 +1,4 @@
-//! A fourth server that only its own configuration names, and what it cannot do.
+//! The limits on a fourth server that only its own configuration lists.
 
 use super::*;
 use crate::session::password;
@@ -175,7 +175,7 @@ fn a_client_that_comes_to_a_joining_server_is_sent_on_and_keeps_its_session() {
 }
 
 impl World {
-    /// A server that says it is server `id` connects from this address; what the leader takes it for.
+    /// Connects from this address as server `id`, and returns how the leader classifies it.
     fn call(&mut self, link: u32, address: IpAddr, id: i64) -> LearnerRank {
         let info = LearnerInfo::to_bytes(ServerId(id), 0, HistoryId::UNKNOWN);
         let mut greeting = Vec::new();
@@ -189,7 +189,7 @@ impl World {
 
 const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
 
-/// As Apache's servers, ours do not prove who they are. But nobody takes the place of a member while it follows.
+/// Servers do not authenticate, as in Apache. But no server can replace a member that is following.
 #[test]
 fn a_present_member_cannot_be_replaced_from_another_address() {
     for has_addresses in [false, true] {

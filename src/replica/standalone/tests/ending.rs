@@ -1,4 +1,4 @@
-//! Ends of sessions that take several transactions, on a server that stands alone.
+//! Session closes that take several transactions, on a standalone server.
 
 use super::*;
 use crate::session::ENDING_MS;
@@ -60,7 +60,7 @@ fn requests_of_others_come_between_the_steps_of_a_long_end() {
     let mut replica = with_session(session, 30_000);
     replica.handle(at(1), Event::room(1 << 40, false));
     write(&mut replica, at(1), session, 1, OpCode::CLOSE_SESSION, Vec::new());
-    // What comes behind it is answered neither before nor after.
+    // A request that follows the close is never answered.
     write(&mut replica, at(1), session, 2, OpCode::CREATE, create("/late", b"", AclList::OPEN, 1));
     replica.handle(at(1), items(vec![heard(session, at(1))], Vec::new()));
     let (mut told, mut left) = (Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! Work beside the log: how much of it goes between two frames, and when.
+//! Background work: when it runs, and how much of it runs between two frames.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,8 +148,8 @@ fn a_busy_log_lets_one_slice_pass_a_frame() {
     assert!(worst <= 2, "{worst} slices between two frames");
 }
 
-/// A log's sync waits for what of a snapshot is in the device's cache, too. Where nobody writes nobody waits; where the log grows
-/// faster than the snapshot there is no time to lose, nor where the disk is full until the snapshot lets old files go.
+/// A sync of the log also waits for snapshot data in the device's cache. That does not matter without writes. The
+/// snapshot must also hurry if the log outgrows it, or if the disk is full until it frees old files.
 #[test]
 fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
     for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (300, false, false), (1, true, false)] {
@@ -267,7 +267,7 @@ fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_o
     assert!(slices <= Some(2), "{slices:?} operations between two frames");
 }
 
-/// What is synced lags behind what is written for as long as the load goes on: the snapshot needs only what it holds.
+/// Under load, the synced position always lags behind the written one. The snapshot waits only for its own records.
 #[test]
 fn without_syncs_a_snapshot_is_published_under_load() {
     let mut rig = Rig::new(Options { force_sync: false, segment_len: 32 << 20, ..options() });
@@ -312,7 +312,7 @@ fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() 
             assert!(zeros + 2 * zeroing::ZERO_SLICE_LEN >= LEN.min(2 * used), "{zeros} when {used} were used");
         }
     }
-    // Nobody writes any more: nobody waits either.
+    // The writes have stopped, so no client waits.
     assert!(zeros_in(&rig, 4) < LEN / 2);
     rig.core.tell_time(now + Duration::from_millis(101));
     rig.settle();

@@ -1,4 +1,5 @@
-//! The log as other servers read it while it is written, and for how long it is kept for them. The state that a leader's has replaced.
+//! Learners read the log while it is written, and it is retained for them. Also covers the files that a leader's
+//! snapshot replaces.
 
 use super::*;
 use crate::storage::log::read_between;

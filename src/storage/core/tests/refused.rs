@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A rig whose disk is full, in a segment that was written with zeros: what is written over them needs room besides.
+/// A rig with a full disk and a zero-filled segment. Overwriting the zeros needs additional space.
 fn full() -> Rig {
     let mut rig = Rig::new(options());
     rig.disk.set_copies_on_write(true);
@@ -19,7 +19,7 @@ fn tick(rig: &mut Rig) {
     rig.settle();
 }
 
-/// What a power cut or a kill now would leave: all that is durable, and perhaps the refused records behind it, in order.
+/// Checks the state after a power failure or kill: all durable records, possibly followed by the refused ones in order.
 fn check_images(rig: &Rig) {
     let images = (0..12).map(|seed| rig.disk.crash_image(seed)).chain([rig.disk.restart()]);
     for image in images {

@@ -155,7 +155,7 @@ fn a_gap_between_the_snapshots_and_the_log_is_an_error() {
     let files = &states[&240].0;
     let segments: Vec<u64> = files.keys().filter_map(|name| segment_sequence(name)).collect();
     assert!(segments.len() > 5, "{segments:?}");
-    // The log was purged behind a newer snapshot than those that are here.
+    // The log was purged up to a snapshot that is newer than those in this directory.
     let disk = mixed(files, &states[&50].0);
     segments[..5].iter().for_each(|sequence| disk.lose(&segment_name(*sequence)));
     let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("a loss").to_string();

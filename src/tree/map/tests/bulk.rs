@@ -1,4 +1,4 @@
-//! Maps built at once against maps built one by one, and that what was built is edited, read and freed as any other.
+//! Compares bulk-built maps with maps built by single inserts. Both must support the same edits, reads and reclaims.
 
 use super::*;
 
@@ -42,7 +42,7 @@ fn build<const HASH: u8>(
         for path in piece {
             let (value, of_item) = &model[path];
             some_items.push(item::<HASH>(count, path, *value));
-            // In two runs each, one behind the other.
+            // Two consecutive runs each.
             let from = before + some_names.len();
             of_item.iter().for_each(|&some| some_names.push(name::<HASH>(count, some)));
             let (middle, end) = (from + of_item.len() / 2, before + some_names.len());
@@ -118,7 +118,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
             again.end();
         }
 
-        // It goes on as any other.
+        // The result works like any other map.
         for _ in 0..if cfg!(miri) { 5 } else { 20 } {
             for _ in 0..random.below(60) {
                 world.edit(2 * keys + 1);

@@ -1,5 +1,5 @@
-//! Walks that give up what they have passed, while the writer goes on, cuts, rewinds and frees. In these builds freed memory is
-//! overwritten, so that whoever reads it finds a wrong checksum.
+//! Walks that release the nodes that they have passed, while the writer edits, creates versions, rewinds and frees.
+//! Test builds overwrite freed memory, so a use after free shows as a wrong checksum.
 
 use super::*;
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::zab::INSTALLING;
 use crate::zab::leader::catch_up::UNTAKEN_BYTES_MAX;
 
-/// What is kept in memory: three records. A learner gets one at a time.
+/// The leader keeps three records in memory. A learner gets one at a time.
 fn short_history() -> History {
     let options = HistoryOptions { count_max: 3, count_min: 1, piece_bytes: 1, ..HistoryOptions::default() };
     History::recovered(options, zxid(4, 0), (1..=7).map(|n| (zxid(4, n), record((zxid(4, n), 1)))))

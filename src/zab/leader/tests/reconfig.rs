@@ -196,7 +196,7 @@ fn a_reconfiguration_needs_both_quorums_and_what_is_before_it_only_one() {
     assert!(caused.contains(&sent(A, activates.clone())) && caused.contains(&sent(d, activates)));
     let data = Bytes::from([&to_1[..], &record((zxid(5, 2), 1))].concat());
     assert!(caused.contains(&sent(C, QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid(5, 2), data))));
-    // The reconfiguration, then what comes behind it, with the new configuration's quorum.
+    // The reconfiguration commits first, then the later proposals with the new configuration's quorum.
     let order: Vec<_> = caused.iter().filter(|action| !matches!(action, LeaderAction::Send { .. })).cloned().collect();
     assert_eq!(order, [committed(2), activate(&made, 1), committed(3)]);
     assert_eq!(leader.membership(), &made);
@@ -291,7 +291,7 @@ fn a_leader_that_is_removed_names_who_has_most_and_waits_until_all_have_gone() {
     let caused = actions(&mut leader);
     let others: Vec<_> = caused.iter().filter(|action| !matches!(action, LeaderAction::Send { .. })).cloned().collect();
     assert_eq!(others, [committed(1), activate(&made, 3)], "3 has acknowledged more than 2");
-    // It commits nothing more, whoever acknowledges it.
+    // It commits nothing more, regardless of acknowledgments.
     leader.packet(NOW, A, ack(zxid(5, 2)), &history());
     assert_eq!(actions(&mut leader), []);
     leader.link_closed(A);
@@ -322,8 +322,8 @@ fn a_leader_that_is_removed_goes_even_if_not_all_do() {
     assert!(now.since(NOW) <= limit, "soon behind syncLimit, not {:?}", now.since(NOW));
 }
 
-/// strimzi 8675: names are compared, which nobody has to resolve for that. A leader that took itself for another one would never
-/// commit again.
+/// Strimzi issue 8675: host names are compared without resolving them. A leader that mistook itself for another server
+/// would never commit again.
 #[test]
 fn strimzi8675_a_leader_stays_where_it_votes_at_the_same_place() {
     for (text, designated) in [

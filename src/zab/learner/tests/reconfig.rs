@@ -29,7 +29,7 @@ fn a_configuration_is_seen_before_it_is_logged_and_holds_with_its_commit() {
     assert_eq!(feed(&mut learner, [proposal.clone()]), [seen.clone(), logged.clone()]);
     let activate = QuorumPacket::with_data(PacketType::COMMITANDACTIVATE, zxid(5, 1), to_lead(3));
     assert_eq!(feed(&mut learner, [activate]), [LearnerAction::Commit(zxid(5, 1)), activated.clone()]);
-    // An observer hears of it when it holds.
+    // An observer learns of the reconfiguration when it is committed.
     let mut learner = following(true);
     let data = Bytes::from([&to_lead(3)[..], &record].concat());
     let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid(5, 1), data)]);
