@@ -92,7 +92,7 @@ mod tests {
         assert!(!vote(4, 9, 9).is_better_than(&vote(1, 1, 1), &members));
     }
 
-    /// ZOOKEEPER-1732 and 1805: what counts together in and after an election.
+    /// ZOOKEEPER-1732, ZOOKEEPER-1805: which votes count together during and after an election.
     #[test]
     fn what_counts_together_1732_1805() {
         let looking = vote(1, 5, 3);

@@ -117,7 +117,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
             target: "storage",
             %log_end, %snapshot,
             "the log ends before the newest snapshot, so this server has lost all writes after that snapshot; \
-             the log folder is an older copy"
+             starting from the snapshot. The log folder is an older copy"
         );
     }
     for note in &recovered.log.repairs.notes {

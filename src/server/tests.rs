@@ -107,7 +107,7 @@ fn ask(server: &Server, word: &str) -> String {
     told
 }
 
-/// Those who ask for the same word at once share its answer, and each gets all of it.
+/// Clients that send the same command at once share one answer, and each receives all of it.
 #[test]
 fn everybody_gets_the_answer_to_a_word() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -641,7 +641,8 @@ fn a_client_that_never_stops_sending_lets_the_others_in() {
     flooding.join().expect("it ends with the server");
 }
 
-/// As above, where the reads wait for writes that come back together: no more answers are made than a client may leave unread.
+/// As above, but the reads wait for writes that complete together. The server creates no more responses than a client
+/// may leave unread.
 #[test]
 fn answers_behind_writes_are_made_as_they_are_taken() {
     const DATA: usize = 1_000_000;
@@ -746,7 +747,7 @@ fn a_connection_whose_client_has_moved_is_closed() {
     servers.into_iter().for_each(Server::stop);
 }
 
-/// What an operator sees of a leader before its first transaction, as Apache's tells it.
+/// The status of a leader before its first transaction matches Apache's.
 #[test]
 fn a_new_leader_stands_at_the_start_of_its_epoch() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");

@@ -385,7 +385,7 @@ fn long_paths_are_bounded_for_each_watcher_and_for_all() {
         (8..).map(Watcher).take_while(|watcher| table.add(&long(0), WatchKind::Persistent, *watcher)).count();
     assert_eq!(watchers + left, ALL_LONG_BYTES_MAX >> 20, "an event is written for each of them");
 
-    // Each way in which a watch goes makes room.
+    // Every way of removing a watch frees its share of the limit.
     assert!(!table.add(&long(8), WatchKind::Data, A));
     assert_eq!(heard(&mut table, EventType::NodeDeleted, &long(0)).len(), watchers + 1);
     assert!(table.add(&long(8), WatchKind::Data, A));

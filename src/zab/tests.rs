@@ -49,7 +49,7 @@ fn nothing_committed_is_lost_or_reordered_whatever_fails() {
         sum.syncs += marks.syncs;
     }
     println!("{count} seeds: {sum:?}");
-    // The runs have to meet what they are there for.
+    // The runs must reach the situations that they are meant to test.
     let count = usize::try_from(count).unwrap();
     assert!(sum.committed > 10 * count && sum.established > 2 * count && sum.crashes > count, "{sum:?}");
     if count >= 1000 {

@@ -389,7 +389,7 @@ fn refusals() {
     assert_eq!(answer_not_serving(Word::Ruok, &status), "imok");
 }
 
-/// A word looks at nothing that [`needs`] does not name.
+/// A command reads only the data that [`needs`] lists.
 #[test]
 fn needs_are_the_truth() {
     let full = status();

@@ -20,7 +20,7 @@ const FAULTS_MS: u64 = 20_000;
 /// Everything has to be well by then: the longest pause between two notifications is a minute.
 const END_MS: u64 = 150_000;
 const PATIENCE_MS: u64 = 1_500;
-/// More steps than any run takes: a machine whose timer stands still is found out.
+/// More steps than any run takes. This detects a machine whose timer does not advance.
 const STEPS_MAX: u64 = 1_000_000;
 /// How often a server looks whether its leader still leads.
 const STEP_MS: u64 = 20;
@@ -45,14 +45,14 @@ struct Server {
     id: ServerId,
     election: Election,
     up: bool,
-    /// Durable: what it has, and the epoch of it.
+    /// The durable state: its history and that history's epoch.
     zxid: Zxid,
     epoch: Epoch,
     /// The outcome it acts on, since when, and whether the leader is established.
     outcome: Option<(Outcome, u64)>,
     established: bool,
-    /// How often it was elected or found a leader; and that of the leader when it joined it: a leader that was elected again
-    /// has lost its connections.
+    /// `term` counts how often the server was elected or found a leader. `joined` is its leader's `term` when it
+    /// joined. A re-elected leader has lost its connections.
     term: u64,
     joined: u64,
     back_at: u64,

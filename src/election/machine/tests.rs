@@ -418,7 +418,7 @@ fn joining_needs_a_quorum_and_the_leaders_own_word() {
     assert_eq!(outcome(&mut election), Some((5, Following)));
     assert_eq!(election.round(), 9);
 
-    // The leader's word without a quorum is not enough.
+    // The leader's own claim is not enough without a quorum.
     let mut election = started(options(1, plain(5, 0)));
     election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 9));
     election.handle(at(1), ServerId(4), &says(Following, 5, 9, 9));
@@ -435,8 +435,8 @@ fn votes_of_the_same_round_count_with_those_that_decided() {
     assert_eq!(outcome(&mut election), Some((5, Following)));
 }
 
-/// ZOOKEEPER-1732, 1805, 1818: servers of one leader that came to it in different rounds, with different zxids, are one
-/// quorum for a latecomer, because all of them report the established epoch.
+/// ZOOKEEPER-1732, ZOOKEEPER-1805, ZOOKEEPER-1818: followers may have joined their leader in different rounds and with
+/// different zxids. A late server still counts them as one quorum, because all report the established epoch.
 #[test]
 fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     let established = |state, zxid, round| Notification { peer_epoch: 7, ..says(state, 3, zxid, round) };
@@ -589,7 +589,7 @@ fn zk3829_zk2212_a_newer_configuration_is_taken_over_only_while_looking_and_only
     assert!(seen(&mut election));
     assert_eq!((election.round(), election.membership().version), (4, 9));
 
-    // An older one, and what is none, change nothing.
+    // An older or invalid configuration changes nothing.
     let mut election = with_reconfig();
     for text in [four.replace("version=9", "version=0"), "x".to_owned(), four.replace(":2888:", ":x:")] {
         election.handle(at(1), ServerId(3), &newer(&text));
@@ -952,7 +952,7 @@ fn an_observer_without_data_counts_the_votes_of_others() {
     assert_eq!(outcome(&mut election), Some((2, Observing)));
 }
 
-/// A crash may have come between the leader's state and the end of the doubt.
+/// The server may have crashed after receiving the leader's state, before clearing its doubt mark.
 #[test]
 fn a_server_in_doubt_votes_for_itself_if_it_has_the_best_history() {
     let mut election = Election::new(options(1, plain(3, 0)));

@@ -266,7 +266,8 @@ fn apaches_leader_gives_no_zxid_to_what_it_cannot_read() {
     assert_eq!(pipeline.zxid(), Zxid(1));
 }
 
-/// The state that an Apache leader sends may be later than its zxid: what differs until all of it is applied is no difference.
+/// An Apache leader's snapshot may be newer than its zxid. Digest mismatches are ignored until those transactions are
+/// applied.
 #[test]
 fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
     let mut bench = Bench::new();

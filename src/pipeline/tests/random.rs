@@ -136,7 +136,7 @@ impl Dice {
             }
             _ => self.pick(&[OpCode::CLOSE_SESSION, OpCode::PING, OpCode::WHO_AM_I, OpCode::RECONFIG]),
         };
-        // Now and then a body is cut or spoilt: it must do no harm, whatever comes of it.
+        // Some bodies are truncated or corrupted. They must do no harm.
         match self.roll(12) {
             0 => body.truncate(self.roll(body.len() as u64 + 1)),
             1 if !body.is_empty() => {
@@ -186,7 +186,7 @@ fn run(seed: u64, steps: usize) -> (usize, usize) {
     let mut dice = Dice::of_seed(seed);
     let mut bench = Bench::with(options.clone());
     bench.authenticate("bob:secret");
-    // A tree of another hash seed: nothing of what is logged may depend on it.
+    // Use another hash seed, because no log record may depend on it.
     let mut replica = Tree::new(tree::Options { owners: options.owners(), hash_seed: 99, ..tree::Options::default() });
     let mut sessions = BTreeMap::from([(bench.session, 10_000)]);
     let header = TxnHeader { session: bench.session, cxid: 0, zxid: Zxid(1), time: NOW, op: OpCode::CREATE_SESSION };

@@ -83,7 +83,7 @@ fn of_several_errors_the_first_is_told() {
     let stale = ReconfigRequest { from_version: 7, ..joining("some thing") };
     let bad = joining("some thing");
     for (options, request, view, is_super, err) in [
-        // Switched off, whatever is asked for by whomever.
+        // If it is disabled, every request is rejected.
         (Options::default(), &bad, view(none), false, ErrorCode::RECONFIG_DISABLED),
         (enabled(), &stale, QuorumView { is_pending: true, ..view(none) }, false, ErrorCode::RECONFIG_IN_PROGRESS),
         (enabled(), &stale, view(none), false, ErrorCode::BAD_VERSION),

@@ -44,7 +44,7 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
         tracing::warn!(
             target: "ensemble",
             leader = outcome.leader.0,
-            "this member has no data but the ensemble has, joining without a vote until it has the leader's history"
+            "this member is empty but the ensemble has data, joining without a vote until it has the leader's history"
         );
         save_mark(cx, true);
     }

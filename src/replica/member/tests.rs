@@ -44,9 +44,9 @@ struct World {
     next_link: u32,
     /// Servers that are there.
     up: BTreeSet<i64>,
-    /// Of these, those that stand still: what happens to them waits.
+    /// The paused servers among them. Their events are queued.
     paused: BTreeSet<i64>,
-    /// What the log of each was given, and what it has room for.
+    /// By server: the bytes given to its log, and the space granted.
     logs: BTreeMap<i64, (u64, u64)>,
     /// Tried again until the leader listens.
     dialling: BTreeMap<i64, (DialId, i64)>,
@@ -55,11 +55,11 @@ struct World {
     refused: BTreeMap<i64, u32>,
     events: VecDeque<(i64, Event)>,
     told: BTreeMap<i64, Vec<ToShard>>,
-    /// No log reaches back to where it could be cut.
+    /// No log reaches back to the truncation point.
     logs_begin_late: bool,
     /// By server: the last standing that its shards received.
     stood: BTreeMap<i64, Standing>,
-    /// By server: where the snapshots stand that it has asked for, with the number of their sessions.
+    /// By server: the zxid and the session count of each requested snapshot.
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
     /// The withheld reports of a snapshot installation, if the test makes it slow.
     installing: Option<Vec<Event>>,
@@ -513,7 +513,7 @@ fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_a
     let replies = world.ask(1, ShardItem::Write(write), body);
     let [(ReplyKind::Answer(frame), frames)] = replies.as_slice() else { panic!("no answer: {replies:?}") };
     assert_eq!(frames[frame.clone()][16..20], (-119_i32).to_be_bytes(), "NOTREADONLY");
-    // ZOOKEEPER-3526: nothing of this is history that a learner could be sent, or that could be voted with.
+    // ZOOKEEPER-3526: none of these records may be sent to a learner or used in a vote.
     let server = &world.servers[&1];
     assert_eq!((member(server).history().last_record(), server.core().log_end()), (Zxid::ZERO, Zxid::ZERO));
 
@@ -584,8 +584,8 @@ fn a_snapshot_that_was_lost_with_the_office_does_not_keep_the_next_from_being_wr
     );
 }
 
-/// In an ensemble the others may decide before this server's own disk has it: a snapshot of what is not in the log yet would leave
-/// a log that ends before its snapshot.
+/// A quorum may commit a record before the local disk has it. A snapshot of that record would leave a log that ends
+/// before its snapshot.
 #[test]
 fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
     for id in [1, 3] {
@@ -611,8 +611,8 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
     }
 }
 
-/// A leader that is paused or cut off does not know that there may be another one: what it answers a `sync` with has to be the newest
-/// state there is, so it asks the others first, even where nothing was written.
+/// A paused or partitioned leader does not know whether it was replaced. A `sync` must return the newest state, so the
+/// leader first asks a quorum, even if nothing was written.
 #[test]
 fn a_sync_waits_until_a_quorum_says_that_this_server_still_leads() {
     let mut world = World::new();
@@ -680,7 +680,7 @@ fn an_observer_with_a_full_disk_stands_down_before_it_holds_too_much() {
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
 }
 
-/// Batches that wait for room are few, however many turns they came in: the log's inbox is as long as it is.
+/// Waiting records merge into a few batches, because the log's inbox is bounded.
 #[test]
 fn what_waits_for_room_waits_together() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -697,8 +697,8 @@ fn what_waits_for_room_waits_together() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// What a learner is sent in one turn, as when a step of its disk has kept it from reading, may be more than the log ever has room
-/// for at once: it was one batch, which the log never took.
+/// After a slow disk operation, a learner may receive more in one turn than the log ever grants at once. These records
+/// once formed a single batch, which the log never accepted.
 #[test]
 fn what_comes_in_one_turn_goes_to_the_log_in_pieces() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -730,8 +730,8 @@ fn what_comes_in_one_turn_goes_to_the_log_in_pieces() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// All that the ensemble writes while a member installs the leader's state comes to it at once when that is done. It may be more than the log
-/// has room for: it was taken for a full disk, and the member came for another snapshot, for as long as the load lasted.
+/// After installing a snapshot, a member receives all writes of that time at once. They may exceed the granted log
+/// space. The member once mistook that for a full disk, and requested snapshots for as long as the load lasted.
 #[test]
 fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -800,7 +800,7 @@ fn a_pause_of_the_leader_ends_no_session_whose_client_a_follower_hears() {
     }
 }
 
-/// What learners forward while a leader's log has no room waits; a learner that sends without end is cut off.
+/// Forwarded requests wait while the leader's log has no space. A learner that keeps sending is disconnected.
 #[test]
 fn forwarded_requests_that_wait_for_room_are_bounded() {
     let mut world = World::new();
@@ -826,8 +826,9 @@ fn forwarded_requests_that_wait_for_room_are_bounded() {
     assert_eq!(stalled(replica), 0, "nobody waits for their answers any more");
 }
 
-/// A client asks through one learner, goes to another one and comes back. What it had asked for first comes to the leader when it has gone,
-/// and waits there for room until it is back: its session has moved for it all the same (the simulator's seed 196353).
+/// A client sends a request through one learner, moves to another and returns. The request reaches the leader after the
+/// move, and waits for log space until the client is back. It must still fail because the session has moved (simulator
+/// seed 196353).
 #[test]
 fn what_waits_for_room_when_its_session_has_moved_is_refused_though_the_session_comes_back() {
     let mut world = World::new();
@@ -890,8 +891,9 @@ fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// A log that does not reach back to where the leader wants it cut has to be replaced. Its server must not look for another leader
-/// with that wish: without its true history the only other one that is left would never have a quorum (seed 452268).
+/// A log that does not reach back to the truncation point must be replaced by a snapshot. Its server must not keep
+/// requesting that from other leaders. Without its true history, the only remaining server would never have a quorum
+/// (seed 452268).
 #[test]
 fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
     let mut world = World::new();

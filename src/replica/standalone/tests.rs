@@ -188,7 +188,7 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (0, 0, 0));
 }
 
-/// What each write costs the log, by what it was given for it.
+/// The log space that each write uses, measured from the bytes given to the log.
 struct Log {
     admit_through: u64,
     given: u64,
@@ -262,7 +262,7 @@ fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
     (replica, log, session)
 }
 
-/// The end of a session is as long as its ephemerals' names: a full log is not given what it has no room for.
+/// A closeSession record contains the paths of the ephemerals. It must not be given to a log that has no space for it.
 #[test]
 fn the_end_of_a_session_with_many_ephemerals_waits_for_room_for_all_of_it() {
     let (mut replica, mut log, session) = with_ephemerals(1000);
@@ -352,7 +352,7 @@ fn writes_of_any_length_are_never_given_to_a_log_without_room_for_them() {
     assert!(left_min < 4096, "at least {left_min} bytes were left over each time");
 }
 
-/// With 90 MB free the log has no room for another segment, and all of this one.
+/// With 90 MB free, the log cannot allocate another segment, but can use all of the current one.
 #[test]
 fn a_disk_is_called_full_when_writes_are_refused() {
     let mut replica = replica();

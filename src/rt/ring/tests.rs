@@ -137,7 +137,7 @@ fn snapshots_stand_in_their_own_folder_if_they_have_one() {
     // One folder by two names is one.
     let twice = Options { snapshot_folder: Some(log.path().join(".")), ..Options::default() };
     assert_eq!(Ring::open(log.path(), &twice).expect("opens").folders.len(), 1);
-    // What the operator left in the wrong one is not passed over.
+    // Files that the operator left in the wrong folder are not ignored.
     let error =
         Ring::open(data.path(), &Options { snapshot_folder: Some(log.path().to_owned()), ..Options::default() });
     let error = error.err().expect("refused").to_string();
@@ -312,7 +312,7 @@ fn no_room_is_told_from_other_failures() {
     }
     let error = disk_error("write", "log", 4096, &io::Error::from_raw_os_error(libc::EIO)).to_string();
     assert!(error.contains("log") && error.contains("4096"), "{error}");
-    // What a ring's worker threads end with that may not be started.
+    // The error of a ring whose worker threads cannot be started.
     let error = disk_error("sync", "log", 0, &io::Error::from_raw_os_error(libc::ECANCELED)).to_string();
     assert!(error.contains("limits of threads"), "{error}");
 }

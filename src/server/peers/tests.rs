@@ -228,7 +228,7 @@ fn the_smaller_id_is_dialled_back_and_the_last_vote_is_sent_again() {
         other.send(b"theirs").await;
         assert_eq!(server.notification().await, (9, b"theirs".to_vec()));
 
-        // Half open: we believe that the first one stands, they have lost it and dial again.
+        // A half-open connection: the peer has lost it and connects again.
         let mut second = Other::dial(own_port, 9, their_port).await;
         assert_eq!(second.vote().await.as_deref(), Some(&b"new"[..]));
         assert_eq!(other.vote().await, None, "the older connection ends");
@@ -258,7 +258,7 @@ fn the_larger_id_makes_the_connection() {
         other.send(b"hello").await;
         assert_eq!(server.notification().await, (2, b"hello".to_vec()));
 
-        // It has restarted, and we do not know yet: what we hold ends, and we dial again.
+        // The peer has restarted unnoticed. The old connection ends, and this server connects again.
         let mut other = other;
         server.notify(2, b"mine");
         assert_eq!(other.vote().await.as_deref(), Some(&b"mine"[..]));

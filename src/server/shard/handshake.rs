@@ -68,7 +68,7 @@ impl State {
         let Some(connection) = self.connection(id).filter(|connection| connection.stage == Stage::Connecting) else {
             return;
         };
-        tracing::debug!(target: "client", peer = %connection.peer, %session, timeout_ms, "session open");
+        tracing::debug!(target: "client", peer = %connection.peer, %session, timeout_ms, "session opened");
         connection.stage = Stage::Open;
         connection.session = session;
         connection.timeout_ms = timeout_ms;

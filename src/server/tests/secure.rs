@@ -88,7 +88,7 @@ fn a_connection_with_a_worn_key_ends_when_all_is_answered() {
     server.stop();
 }
 
-/// Each handshake costs the server a signature. Those of many clients that come together must not keep it from a connected one.
+/// Each handshake costs the server a signature. Many concurrent handshakes must not starve a connected client.
 #[test]
 fn a_client_is_served_between_the_handshakes_of_others() {
     const HANDSHAKES: usize = 200;

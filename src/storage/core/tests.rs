@@ -453,7 +453,7 @@ fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
                 break;
             }
             failed += 1;
-            // The process has ended, and the next one begins with what it sees; then the power goes.
+            // The process restarts with the files that it sees, and then the power fails.
             let mut log = unrepaired(&rig.disk, installed);
             // Set the repair that recovery would report.
             let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
@@ -570,7 +570,7 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
     rig.check(25);
 }
 
-/// Names reach the medium in any order: whatever of a cut is there when the power goes, the log is whole or ends at the cut.
+/// Names reach the disk in any order. After a power failure during a truncation, the log is either whole or truncated.
 #[test]
 fn a_power_cut_within_a_cut_leaves_the_log_whole_or_cut() {
     let (to, last) = (40, 300);
@@ -607,7 +607,7 @@ fn a_cut_without_room_is_the_last_word_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
-    // The prepared segment makes room for the one of the cut; here even that is too little.
+    // The truncation frees the prepared segment to create its own. Here even that is too little space.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
     assert!(matches!(failed, Report::Failed(StorageError::Disk(DiskError::Full { .. }))), "{failed:?}");
@@ -765,7 +765,8 @@ fn options_of_any_size_fit_together() {
     }
 }
 
-/// The replica forgets what it gave before a cut or an installation. What it is granted then must be there, on a full disk too.
+/// The replica resets its accounting after a truncation or installation. Space granted after that must exist, even on a
+/// full disk.
 #[test]
 fn room_is_counted_from_the_start_behind_a_cut_and_an_installation() {
     for change in 0..3 {

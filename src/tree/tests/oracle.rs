@@ -127,8 +127,8 @@ fn each_znode_is_as_apaches_clients_saw_it() {
     assert!(hash.len() >= 2);
 }
 
-/// Where Apache's snapshots are fuzzy, it replays transactions over znodes that have their effect already. The log replayed
-/// from anywhere over its own end must come to that end again.
+/// Apache's snapshots are fuzzy, so it replays transactions that have already taken effect. Replaying any suffix of the
+/// log over the final state must yield that state again.
 #[test]
 fn a_replay_over_a_later_state_ends_the_same() {
     let records = records();

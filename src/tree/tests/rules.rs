@@ -498,8 +498,8 @@ fn what_a_snapshot_kept_is_freed_bit_by_bit() {
     check(world.tree.view());
 }
 
-/// What crosses threads: the tree into the replica's, versions into every shard and the log's, the parts that are
-/// decoded into the loader's.
+/// These types cross threads: the tree to the replica, versions to the shards and the log, and decoded parts to the
+/// loader.
 #[test]
 fn what_has_to_cross_threads_may() {
     fn sent<T: Send>() {}

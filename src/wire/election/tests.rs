@@ -201,7 +201,7 @@ fn config_is_utf8_4787() {
     assert!(Notification::decode(&bytes).unwrap().config.unwrap().contains('\u{fffd}'));
 }
 
-/// Any bytes give a value or an error: valid ones with some bytes changed, cut, or put in, from seeds.
+/// Any input yields a value or an error. The inputs are valid messages with seeded changes, truncations and insertions.
 #[test]
 fn decoders_are_total() {
     let valid = [

@@ -310,7 +310,8 @@ fn after_the_epochs_quorum_even_a_longer_tail_may_join_and_is_cut() {
     assert_eq!(caused[0], sent(B, packet(PacketType::TRUNC, zxid(4, 7))));
 }
 
-/// ZOOKEEPER-335, ZOOKEEPER-1081: what a leader begins with is its own history of the new epoch, by its saved epoch.
+/// ZOOKEEPER-335, ZOOKEEPER-1081: the leader's own vote for the new epoch's history counts only after it has saved that
+/// epoch.
 #[test]
 fn zk4643_zk335_zk1081_the_leaders_own_vote_waits_for_its_current_epoch() {
     let mut leader = synchronising();
@@ -342,8 +343,8 @@ fn zk4685_an_ack_that_overtakes_new_leaders_is_not_taken_for_it() {
     assert!(is_closed(&feed(&mut leader, A, packet(PacketType::REQUEST, START)), A, "instead of the ACK of NEWLEADER"));
 }
 
-/// ZOOKEEPER-4394: and what is only proposed, for Apache's learners before 3.9.3 forget at NEWLEADER what they were
-/// proposed before.
+/// ZOOKEEPER-4394: uncommitted proposals follow NEWLEADER, because Apache's learners before 3.9.3 forget earlier
+/// proposals at NEWLEADER.
 #[test]
 fn zk3104_zk4394_history_goes_before_new_leader_and_live_traffic_behind_it() {
     let mut leader = established();
@@ -532,7 +533,7 @@ fn a_leader_to_whom_nobody_comes_is_impatient() {
     leader.tick(soon);
     assert!(steps_down(&actions(&mut leader), "for an epoch from a quorum"));
     assert_eq!(impatient(1 << 60).timer(), Some(NOW + Duration::from_secs(20)), "never longer than initLimit");
-    // The disk may be slow, and those that came may be.
+    // The disk and the connected learners may be slow.
     let mut leader = impatient(4000);
     leader.link_opened(NOW, A);
     feed(&mut leader, A, follower_info(2, 4));
@@ -576,7 +577,7 @@ fn nor_is_the_quorum_that_may_need_it() {
     }
 }
 
-/// A member that alone has promised a later epoch, to a leader that came to nothing (seed 17375 of the simulator).
+/// Only one member has promised a later epoch, to a leader that then failed (simulator seed 17375).
 #[test]
 fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
     let init = Duration::from_secs(20);
@@ -738,7 +739,7 @@ fn requests_touches_and_revalidations_go_up_and_answers_down() {
     assert!(is_closed(&feed(&mut leader, A, broken), A, "REQUEST"));
 }
 
-/// A client of the learner asks for a sync, behind everything that was proposed.
+/// A client of the learner requests a sync, after all proposals.
 fn ask_sync(leader: &mut Leader, link: LinkId) -> Vec<LeaderAction> {
     leader.sync_request(Some(link), leader.last_proposed());
     actions(leader)
@@ -931,7 +932,7 @@ fn the_lease_counts_from_when_the_pings_were_sent_that_a_quorum_answered() {
     leader.tick(NOW + tick);
     actions(&mut leader);
     assert_eq!(leader.serves_until(), NOW + lease, "nobody has answered");
-    // The process stands still; the answer has waited.
+    // The process is suspended, so the answer is old.
     let woken = NOW + tick * 10;
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     actions(&mut leader);

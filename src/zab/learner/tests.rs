@@ -388,7 +388,7 @@ fn zk1154_zk3701_a_truncation_that_missed_its_place_is_no_base() {
     feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 0))]);
     learner.truncated(NOW, zxid(3, 9));
     assert_eq!(feed(&mut learner, [proposal(zxid(5, 1))]), [LearnerAction::Commit(zxid(4, 0))]);
-    // What the log does not reach cannot be cut.
+    // The log cannot be truncated to a zxid that it does not reach.
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 8))]), "while the log ends"));
 }
@@ -406,7 +406,7 @@ fn zk3642_zk2872_a_snapshot_is_installed_before_anything_follows_and_a_part_of_o
     feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
     learner.snapshot_received(NOW);
     assert_eq!(actions(&mut learner), [LearnerAction::InstallSnapshot { zxid: zxid(4, 20) }]);
-    // Behind an Apache leader's snapshot may come what is in it already.
+    // An Apache leader may follow its snapshot with transactions that the snapshot already contains.
     let more = [proposal(zxid(4, 20)), commit(zxid(4, 20)), proposal(zxid(4, 21)), commit(zxid(4, 21)), new_leader()];
     assert_eq!(feed(&mut learner, more), []);
     learner.snapshot_installed(NOW, zxid(4, 20));
@@ -508,7 +508,7 @@ fn records_prove_their_epoch() {
 #[test]
 fn an_observer_takes_informs_and_acknowledges_no_proposal() {
     let mut learner = in_diff(true);
-    // An old leader may send what is not committed; what it informs of counts.
+    // An old leader may send uncommitted records. Only its INFORM packets count.
     let caused = feed(
         &mut learner,
         [proposal(zxid(5, 1)), proposal(zxid(5, 2)), with_record(PacketType::INFORM, zxid(5, 1)), new_leader()],
@@ -595,7 +595,7 @@ fn packets_out_of_turn_are_refused() {
     assert!(is_abandoned(&feed(&mut learner, [up_to_date()]), "unexpected packet UPTODATE"));
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "instead of DIFF, TRUNC or SNAP"));
-    // What follows SNAP is no packet, so it cannot wait until the disk is ready.
+    // The bytes after SNAP are not a packet, so they cannot wait until the disk is ready.
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "unexpected packet SNAP"));

@@ -7,9 +7,9 @@ use super::records::Txn;
 use crate::ids::{Epoch, ServerId};
 
 impl Cluster {
-    /// An established leader's history has everything that leaders of earlier epochs have committed; now all of it is
-    /// committed. A leader may be established so late that one of a later epoch is already: it can commit nothing more, and its
-    /// history is a part of what is committed.
+    /// An established leader's history contains all commits of earlier epochs, and is now committed as a whole. A
+    /// leader may be established after one of a later epoch. It can then commit nothing, and its history is a part of
+    /// the committed one.
     pub(super) fn check_established(&mut self, id: ServerId, epoch: Epoch) {
         let needed = self.growth.iter().filter(|(earlier, _)| *earlier < epoch).map(|(_, len)| *len).max().unwrap_or(0);
         let log = self.nodes[&id].log.clone();
@@ -23,8 +23,8 @@ impl Cluster {
         self.committed(id, epoch, &log);
     }
 
-    /// What a leader commits extends what is committed, or is a part of it (it may learn late of acks). Agreement and total
-    /// order.
+    /// Agreement and total order: a leader's commits extend the committed history. They may also be a part of it,
+    /// because acknowledgments can arrive late.
     pub(super) fn check_leader(&mut self, id: ServerId, epoch: Epoch) {
         let tree = self.nodes[&id].log[..self.nodes[&id].applied].to_vec();
         self.committed(id, epoch, &tree);

@@ -377,7 +377,7 @@ impl Cluster {
         self.carry_out(receiver);
     }
 
-    /// One end is gone: the other learns of it behind what is already on the way to it.
+    /// One end is gone. The other notices after the messages that are already in flight.
     fn hang_up(&mut self, id: LinkId, at_leader: bool) {
         let Some(wire) = self.wires.get_mut(&id) else { return };
         let (own, other) = if at_leader {
@@ -563,7 +563,7 @@ impl Cluster {
         (disk.current.max(disk.last().epoch()), disk.last(), id)
     }
 
-    /// Some of those who are looking agree on a leader: mostly the best of them, sometimes anyone.
+    /// Some looking servers agree on a leader: usually the best of them, sometimes a random one.
     fn elect(&mut self) {
         let looking: Vec<_> =
             self.ids().into_iter().filter(|id| matches!(self.nodes[id].role, Role::Looking)).collect();

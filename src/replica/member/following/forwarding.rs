@@ -105,8 +105,8 @@ impl Forwarding {
         self.waiting.push_own_sync();
     }
 
-    /// Answers the oldest `sync`. Everything that the leader proposed before it has been applied. Returns whether it was
-    /// this server's own.
+    /// Answers the oldest `sync`, once all earlier proposals have been applied. Returns whether this server sent that
+    /// `sync` for itself.
     pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
         match self.waiting.sync_done(core.pipeline().zxid()) {
             Some(SessionId::NONE) => return true,

@@ -111,7 +111,7 @@ fn where_all_disks_are_full_leaders_change_ever_more_rarely() {
     assert!(world.standings().contains(&Standing::Leading), "{:?}", world.standings());
 }
 
-/// Everything of the ensemble stood still behind one forwarded write.
+/// One forwarded write once blocked the whole ensemble.
 #[test]
 fn a_learners_client_that_waits_for_room_holds_up_its_own_server_only() {
     let mut world = led();
@@ -135,7 +135,7 @@ fn a_learners_client_that_waits_for_room_holds_up_its_own_server_only() {
     assert!(world.servers[&1].core().pipeline().view().znode("/waits").is_some());
 }
 
-/// A session moves while what it asked for waits, is served where it has gone, and comes back.
+/// A session moves while its request waits, is served on the other server, and returns.
 #[test]
 fn what_waits_for_room_is_refused_when_its_session_has_been_elsewhere_meanwhile() {
     let mut world = led();
@@ -161,7 +161,8 @@ fn what_waits_for_room_is_refused_when_its_session_has_been_elsewhere_meanwhile(
     assert!(world.servers[&3].core().pipeline().view().znode("/left-behind").is_none());
 }
 
-/// It cannot refuse what the leader has decided, and must not die of it. But only what the leader sends can delete znodes here.
+/// A learner cannot reject committed writes, and must not crash because of them. But only the leader's transactions can
+/// delete its znodes.
 #[test]
 fn a_follower_without_memory_leaves_and_comes_back() {
     let mut world = led();

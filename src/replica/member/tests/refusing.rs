@@ -4,7 +4,7 @@ use super::*;
 use crate::ids::HistoryId;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
-/// What a server wrote while it stood alone.
+/// The data that a server wrote in standalone mode.
 fn old_tree(options: &pipeline::Options) -> Tree {
     tree_of_epoch(options, 0)
 }

@@ -26,7 +26,7 @@ fn with_session(session: SessionId, timeout_ms: i32) -> Replica {
     replica_of(Pipeline::new(options, tree, sessions, Zxid(5)))
 }
 
-/// What the server does until its log has something to make durable; then that is so.
+/// Runs the server until its log has records, then makes them durable.
 fn step(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     let mut told = Vec::new();
     replica.settle(now);

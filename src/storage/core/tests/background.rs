@@ -29,7 +29,7 @@ fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
     }
     assert_eq!(*steps.last().expect("steps"), format!("remove {purged} 0"));
     assert!(!rig.core.is_purging());
-    // Cut short, the rest goes with the next start.
+    // If this is interrupted, the next start removes the rest.
     let mut files = rig.disk.files();
     files.insert(purged.clone(), vec![0; 4096]);
     let disk = SimDisk::with_files(files);
@@ -285,7 +285,7 @@ fn without_syncs_a_snapshot_is_published_under_load() {
     assert!(is_done, "it is never published");
 }
 
-/// As fast as they can be written, they would keep the device from those who wait for it.
+/// At full speed, these writes would starve the clients that wait for the device.
 #[test]
 fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() {
     const LEN: u64 = 8 << 20;

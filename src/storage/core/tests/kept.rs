@@ -74,7 +74,7 @@ fn segments_that_another_server_needs_stay_until_it_does_not_or_the_disk_is_full
     }
 }
 
-/// A state that has nothing of what it replaces.
+/// A snapshot that contains none of the replaced data.
 struct Foreign(Numbers);
 
 impl SnapshotSource for Foreign {

@@ -99,7 +99,8 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
     }
 }
 
-/// It has lost what it had acknowledged after the snapshot: no election may count it, whenever the power goes.
+/// The server has lost acknowledged writes after the snapshot. No election may count its vote, regardless of when the
+/// power fails.
 #[test]
 fn a_member_is_in_doubt_behind_a_snapshot() {
     let states = history();
@@ -143,7 +144,7 @@ fn a_segment_that_was_cut_off_counts_as_far_as_it_goes() {
             disk
         };
         go_on(&mut cut(200), &states[&200].1);
-        // Without a newer snapshot what is missing is a loss.
+        // Without a newer snapshot, missing records are data loss.
         let error = recover(&mut cut(150), &Options::default(), &mut |_| {}).err().expect("a loss");
         assert!(matches!(&error, StorageError::Damaged { file, .. } if *file == last), "{error}");
     }

@@ -90,7 +90,7 @@ fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec
     actions(leader)
 }
 
-/// That the state has left means that the kernel has taken it. What was live traffic from then on waited in memory.
+/// A sent snapshot has only reached the kernel. Live traffic from then on once waited in memory.
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();

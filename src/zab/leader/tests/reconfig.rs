@@ -207,7 +207,8 @@ fn a_reconfiguration_needs_both_quorums_and_what_is_before_it_only_one() {
     assert_eq!(all_acknowledge(&mut leader, &[d], 4).last(), Some(&committed(4)));
 }
 
-/// Seed 1319 of the simulator: who joined meanwhile took for valid what a quorum of the configuration before did not hold yet.
+/// Simulator seed 1319: a learner that joined meanwhile activated a configuration that the previous quorum had not
+/// acknowledged yet.
 #[test]
 fn who_joins_while_a_reconfiguration_waits_is_told_what_holds_and_then_what_is_proposed() {
     let mut leader = leading();

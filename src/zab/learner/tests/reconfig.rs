@@ -34,7 +34,7 @@ fn a_configuration_is_seen_before_it_is_logged_and_holds_with_its_commit() {
     let data = Bytes::from([&to_lead(3)[..], &record].concat());
     let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid(5, 1), data)]);
     assert_eq!(caused, [seen.clone(), logged.clone(), LearnerAction::Commit(zxid(5, 1)), activated]);
-    // Without a word about activation it was long ago, and another one holds by now.
+    // Without an activation packet, the reconfiguration is old and has been superseded.
     let mut learner = in_diff(false);
     let caused = feed(&mut learner, [proposal, commit(zxid(5, 1))]);
     assert_eq!(caused, [seen, logged, LearnerAction::Commit(zxid(5, 1))]);
@@ -68,7 +68,8 @@ fn what_new_leader_brought_holds_with_uptodate_and_what_came_later_behind_it() {
     );
 }
 
-/// Apache's leader brings with NEWLEADER what it has proposed in its own term, too (seed 1319 of the simulator, with such a leader).
+/// Apache's leader also sends a configuration proposed in its own term with NEWLEADER (simulator seed 1319, with such a
+/// leader).
 #[test]
 fn what_new_leader_brought_and_is_only_proposed_does_not_hold_with_uptodate() {
     let (record, text) = reconfiguration(zxid(5, 2));
