@@ -384,7 +384,8 @@ impl Sessions {
         true
     }
 
-    /// Extends every deadline by `pause`, in which no client could be heard, but not beyond a whole timeout from `now`.
+    /// Extends every deadline by `pause`, during which no client was served. No deadline moves beyond a whole timeout
+    /// from `now`.
     pub fn postpone(&mut self, pause: Duration, now: Instant) {
         // Rounded down, so that repeated pauses cannot move a deadline faster than the clock.
         let buckets = (pause.as_millis() / self.queue.tick().as_millis()) as u64;

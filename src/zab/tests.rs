@@ -1,5 +1,5 @@
-//! Leaders and learners together, under a seeded scheduler (`cluster`): no seed loses or reorders what was committed, and the
-//! checkers notice when something is done wrong on purpose.
+//! Runs leaders and learners together under a seeded scheduler (`cluster`). No seed may lose or reorder a committed
+//! transaction, and the checkers must find planted bugs.
 
 mod checkers;
 mod cluster;
@@ -49,7 +49,7 @@ fn nothing_committed_is_lost_or_reordered_whatever_fails() {
         sum.syncs += marks.syncs;
     }
     println!("{count} seeds: {sum:?}");
-    // The runs have to meet what they are there for.
+    // The runs must reach the situations that they are meant to test.
     let count = usize::try_from(count).unwrap();
     assert!(sum.committed > 10 * count && sum.established > 2 * count && sum.crashes > count, "{sum:?}");
     if count >= 1000 {

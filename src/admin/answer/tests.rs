@@ -1,4 +1,4 @@
-//! The shapes, as an Apache server (Debian's 3.8.0, and 3.9's sources where they differ) sends them.
+//! The formats of the responses, as Apache sends them (Debian's 3.8.0, and 3.9's sources where they differ).
 
 use std::time::Duration;
 
@@ -389,7 +389,7 @@ fn refusals() {
     assert_eq!(answer_not_serving(Word::Ruok, &status), "imok");
 }
 
-/// A word looks at nothing that [`needs`] does not name.
+/// A command reads only the data that [`needs`] lists.
 #[test]
 fn needs_are_the_truth() {
     let full = status();

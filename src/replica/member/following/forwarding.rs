@@ -102,8 +102,8 @@ impl Forwarding {
         self.waiting.push_own_sync();
     }
 
-    /// Answers the oldest `sync`. Everything that the leader proposed before it has been applied. Returns whether it was
-    /// this server's own.
+    /// Answers the oldest `sync`, once all earlier proposals have been applied. Returns whether this server sent that
+    /// `sync` for itself.
     pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
         match self.waiting.sync_done(core.pipeline().zxid()) {
             Some(SessionId::NONE) => return true,
@@ -117,7 +117,7 @@ impl Forwarding {
     /// state before the record.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A createSession that nobody waits for may begin the end of the session.
+        // If no client waits for a createSession, it may be the first step of closing that session.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);

@@ -1,4 +1,5 @@
-//! The log as other servers read it while it is written, and for how long it is kept for them. The state that a leader's has replaced.
+//! Learners read the log while it is written, and it is retained for them. Also covers the files that a leader's
+//! snapshot replaces.
 
 use super::*;
 use crate::storage::log::read_between;
@@ -73,7 +74,7 @@ fn segments_that_another_server_needs_stay_until_it_does_not_or_the_disk_is_full
     }
 }
 
-/// A state that has nothing of what it replaces.
+/// A snapshot that contains none of the replaced data.
 struct Foreign(Numbers);
 
 impl SnapshotSource for Foreign {

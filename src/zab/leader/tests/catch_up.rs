@@ -4,7 +4,7 @@ use super::*;
 use crate::zab::INSTALLING;
 use crate::zab::leader::catch_up::UNTAKEN_BYTES_MAX;
 
-/// What is kept in memory: three records. A learner gets one at a time.
+/// The leader keeps three records in memory. A learner gets one at a time.
 fn short_history() -> History {
     let options = HistoryOptions { count_max: 3, count_min: 1, piece_bytes: 1, ..HistoryOptions::default() };
     History::recovered(options, zxid(4, 0), (1..=7).map(|n| (zxid(4, n), record((zxid(4, n), 1)))))
@@ -90,7 +90,7 @@ fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec
     actions(leader)
 }
 
-/// That the state has left means that the kernel has taken it. What was live traffic from then on waited in memory.
+/// A sent snapshot has only reached the kernel. Live traffic from then on once waited in memory.
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();
