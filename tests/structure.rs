@@ -91,7 +91,9 @@ fn resolve(all: &BTreeMap<Module, Vec<String>>, module: &[String], path: &str) -
             _ if index == 0 => return None,
             _ => {
                 let source = all.get(&found)?.iter().find(|path| path.rsplit([':', ' ']).next() == Some(name));
-                return source.filter(|_| name != "*").map_or(Some(found.clone()), |path| resolve(all, &found, path));
+                return source
+                    .filter(|_| name != "*")
+                    .map_or_else(|| Some(found.clone()), |path| resolve(all, &found, path));
             }
         }
     }
