@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
+use zoo_server::client::{AclList, CreateMode};
 use zoo_server::{Client, Ensemble, Error, ErrorKind, StartError, Storage, ZookeeperServer};
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
@@ -235,6 +236,30 @@ fn waiting_for_a_leader_has_a_time_limit() -> TestResult {
         assert!(matches!(error.kind(), ErrorKind::NoLeader(waited) if *waited == timeout), "{error}");
     }
     assert!((3 * timeout..PATIENCE).contains(&begun.elapsed()));
+    Ok(())
+}
+
+#[test]
+fn a_leader_without_a_quorum_is_no_leader() -> TestResult {
+    let ensemble = Ensemble::builder(3).temporary().start()?;
+    let leader = ensemble.leader(PATIENCE)?;
+    (0..3).filter(|index| *index != leader).for_each(|index| ensemble.member(index).crash());
+    assert!(ensemble.leader(Duration::ZERO).is_err());
+    Ok(())
+}
+
+#[test]
+fn a_storage_rejects_what_a_server_would_lose_or_misread() -> TestResult {
+    let directory = tempfile::tempdir()?;
+    let server = ZookeeperServer::new(directory.path())?;
+    server.start()?;
+    let client = server.client()?;
+    client.create_with("/owned", None, CreateMode::Ephemeral, &AclList::OPEN)?;
+    server.crash();
+    let mut storage = Storage::open(directory.path())?;
+    assert!(message(storage.create("/owned/child", b"", 0)).ends_with("NOCHILDRENFOREPHEMERALS"));
+    assert_eq!(message(storage.create("/a", b"", -1)), "cannot create /a: the version must not be negative");
+    client.abandon();
     Ok(())
 }
 

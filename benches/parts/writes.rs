@@ -65,7 +65,7 @@ impl Writes {
             answered: 0,
         };
         writes.step();
-        let connect = Connect::anew(CONNECTION, 30_000);
+        let connect = Connect::new_session(CONNECTION, 30_000);
         writes.told(ShardBatch { bodies: Vec::new(), items: vec![ShardItem::Connect(connect)] });
         assert_ne!(writes.session, SessionId::NONE, "no session was opened");
         writes

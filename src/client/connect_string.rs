@@ -36,7 +36,7 @@ impl ConnectString {
             .map(parse_host)
             .collect::<Result<_, _>>()?;
         if hosts.is_empty() {
-            return Err(ErrorKind::InvalidConnectString("A HostProvider may not be empty!".to_owned()));
+            return Err(ErrorKind::InvalidConnectString("the connect string names no server".to_owned()));
         }
         Ok(Self { hosts, chroot: chroot.to_owned() })
     }

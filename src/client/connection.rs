@@ -220,7 +220,8 @@ fn handle_event(shared: &Shared, zxid: Zxid, reader: &mut Reader<'_>) -> io::Res
     let (number, _state, server_path) = decode_event(reader).map_err(invalid_data)?;
     // A newer server may send types that this client does not know.
     let kind = EventType::from_number(number).unwrap_or(EventType::None);
-    let event = WatchEvent { kind, path: shared.servers.client_path(&server_path).to_owned(), zxid: Some(zxid) };
+    let zxid = (zxid >= Zxid::ZERO).then_some(zxid);
+    let event = WatchEvent { kind, path: shared.servers.client_path(&server_path).to_owned(), zxid };
     shared.state().watches.fire(&server_path, &event);
     shared.notify_listener(&Event::Watch(event));
     Ok(())

@@ -22,7 +22,8 @@ pub struct WatchEvent {
     pub kind: EventType,
     /// The znode's path, relative to the chroot.
     pub path: String,
-    /// The transaction that made the change. `None` for the removal of a watch.
+    /// The transaction that made the change. `None` for the removal of a watch, and if the server does not
+    /// report it, as for a change that happened while the client was disconnected.
     pub zxid: Option<Zxid>,
 }
 

@@ -27,6 +27,9 @@ type NullableData = (Option<Vec<u8>>, Stat);
 ///
 /// A write with an `expected_version` fails with [`ErrorCode::BAD_VERSION`] unless the znode has that version. `None`
 /// matches every version. A read may be stale unless [`sync`](Self::sync) precedes it.
+///
+/// A server closes the connection if a request exceeds its `jute.maxbuffer`, which is 1 MiB by default. The call then fails
+/// with [`ErrorCode::CONNECTION_LOSS`].
 impl Client {
     /// Creates a persistent znode that every client may access. Its parent must exist.
     pub fn create(&self, path: &str, data: &[u8]) -> Result<Stat, Error> {

@@ -74,7 +74,7 @@ pub struct Connect {
 
 impl Connect {
     /// A request for a new session, from a client that has seen no zxid yet.
-    pub fn anew(connection: ConnectionId, timeout_ms: i32) -> Self {
+    pub fn new_session(connection: ConnectionId, timeout_ms: i32) -> Self {
         Self {
             connection,
             session: SessionId::NONE,

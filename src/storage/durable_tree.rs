@@ -57,6 +57,12 @@ pub enum OperationError {
     /// The znode has children.
     #[error("{0} has children")]
     NotEmpty(String),
+    /// The parent belongs to a session of a server that used this directory. It would take its children with it.
+    #[error("an ephemeral znode cannot have children")]
+    EphemeralParent,
+    /// A new znode was given a negative version. To clients, -1 means any version.
+    #[error("the version must not be negative")]
+    NegativeVersion,
     /// The writer has not seen the current version.
     #[error("version {given} is not the successor of {present}")]
     BadVersion {
@@ -206,6 +212,12 @@ impl DurableTree {
         let parent = view.znode(parent).ok_or_else(|| OperationError::NoNode(parent.to_owned()))?;
         if view.znode(path).is_some() {
             return Err(OperationError::NodeExists(path.to_owned()));
+        }
+        if parent.is_ephemeral() {
+            return Err(OperationError::EphemeralParent);
+        }
+        if version < 0 {
+            return Err(OperationError::NegativeVersion);
         }
         let create = Txn::Create(CreateTxn {
             path: path.into(),

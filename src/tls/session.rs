@@ -112,7 +112,7 @@ impl Session {
     }
 
     /// Whether there are records to send.
-    pub fn wants_to_say(&self) -> bool {
+    pub fn has_output(&self) -> bool {
         self.tls.wants_write()
     }
 

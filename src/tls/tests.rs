@@ -267,12 +267,12 @@ fn changed_records_are_refused() {
     *records.last_mut().unwrap() ^= 1;
     let mut opened = Vec::new();
     assert!(server.take(&records, &mut opened).is_err() && opened.is_empty());
-    assert!(server.wants_to_say(), "an alert");
+    assert!(server.has_output(), "an alert");
     // Answers that waited for the socket may come now.
     let mut alert = Vec::new();
     server.unsent(&mut alert);
     server.seal(b"an answer");
-    assert!(!server.wants_to_say(), "nothing follows the alert");
+    assert!(!server.has_output(), "nothing follows the alert");
     for bytes in [&b"ruok"[..], &[0, 0, 0, 45, 0, 0], &[TLS_HANDSHAKE, 3, 1, 0xff, 0xff], &[TLS_HANDSHAKE; 600]] {
         assert!(Session::new(&acceptor).take(bytes, &mut opened).is_err(), "{bytes:?}");
     }
@@ -379,7 +379,7 @@ fn keys_wear_out_by_what_they_encrypt_and_not_by_records() {
         // The server may still send its remaining output.
         server.unsent(&mut sealed);
         server.seal(b"the last answer");
-        assert!(server.wants_to_say());
+        assert!(server.has_output());
     }
     // rustls ends a connection at its own limit, and sends nothing more.
     let suites = open_acceptor().config().crypto_provider().cipher_suites.clone();

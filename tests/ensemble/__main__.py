@@ -325,7 +325,7 @@ def full_disk(ensemble, load):
 
 @case(prepare=lambda: SmallDisk(3))
 def full_disk_of_leader(ensemble, load):
-    """The same of the leader: another takes its office over"""
+    """The same of the leader: another member takes over"""
     while (leader := ensemble.leader()) != 3:
         ensemble.kill(leader)
         ensemble.wait_leader(but=[leader, None])

@@ -297,7 +297,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
 }
 
 #[test]
-fn who_loses_the_office_takes_back_what_was_not_committed() {
+fn a_leader_that_steps_down_undoes_what_was_not_committed() {
     let (mut rewinds, mut undone) = (0, 0);
     for seed in 1..=12 {
         let (more_rewinds, more_undone) = lose_and_lead_again(seed);

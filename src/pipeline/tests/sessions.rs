@@ -175,7 +175,7 @@ fn a_long_end_takes_several_transactions_that_every_server_understands() {
 }
 
 #[test]
-fn a_leader_that_loses_its_office_takes_back_what_was_not_committed_of_a_long_end() {
+fn a_leader_that_steps_down_undoes_what_was_not_committed_of_a_long_end() {
     for has_begun in [false, true] {
         let mut bench = Bench::with(Options { ending_step: 1, ..Options::default() });
         bench.create("/a", 1);

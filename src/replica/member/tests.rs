@@ -415,7 +415,7 @@ impl World {
     }
 
     fn open_session_for(&mut self, id: i64, timeout_ms: i32) -> SessionId {
-        let connect = Connect::anew(CONNECTION, timeout_ms);
+        let connect = Connect::new_session(CONNECTION, timeout_ms);
         match self.ask(id, ShardItem::Connect(connect), Vec::new()).as_slice() {
             [(ReplyKind::Opened { session, .. }, _)] => *session,
             other => panic!("no session on server {id}: {other:?}"),
@@ -552,7 +552,7 @@ fn every_member_writes_snapshots_whoever_leads() {
 
 /// A leader steps down after claiming a snapshot, before its version is committed. It must still write the next one.
 #[test]
-fn a_snapshot_that_was_lost_with_the_office_does_not_keep_the_next_from_being_written() {
+fn a_snapshot_that_was_lost_with_the_term_does_not_keep_the_next_from_being_written() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
@@ -636,7 +636,7 @@ fn a_sync_waits_until_a_quorum_says_that_this_server_still_leads() {
 
 /// ZOOKEEPER-1277: the end of an epoch may come in the middle of anything that takes several transactions at once.
 #[test]
-fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_office_and_nothing_else() {
+fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_term_and_nothing_else() {
     for left in 0..3 {
         let mut world = World::with_epochs_of("participant", 5 + left);
         world.run(2_000);
@@ -915,7 +915,7 @@ fn a_log_that_cannot_be_cut_is_replaced_by_the_state_of_a_leader_that_has_none()
     world.run(2_000);
     assert_eq!(world.standings()[2], Standing::Leading);
     // The very first transaction reaches no other server.
-    world.leave_behind(Vec::new(), ShardItem::Connect(Connect::anew(CONNECTION, 30_000)));
+    world.leave_behind(Vec::new(), ShardItem::Connect(Connect::new_session(CONNECTION, 30_000)));
     world.leave_two();
 }
 

@@ -70,7 +70,7 @@ const fn heard(session: SessionId, now: Now) -> ShardItem {
 }
 
 fn open_session(replica: &mut Replica) -> SessionId {
-    let connect = Connect::anew(CONNECTION, 30_000);
+    let connect = Connect::new_session(CONNECTION, 30_000);
     replica.handle(at(0), items(vec![ShardItem::Connect(connect)], Vec::new()));
     let told = run(replica, at(0));
     let opened = told.iter().find_map(|message| match message {
@@ -121,7 +121,7 @@ fn a_connection_without_its_session_is_closed_when_its_client_is_heard() {
     // The session moves to another connection, so the first one no longer keeps it alive.
     let second = ConnectionId { slot: 1, ..CONNECTION };
     let password = Some(crate::session::password(session));
-    let connect = Connect { session, password, ..Connect::anew(second, 30_000) };
+    let connect = Connect { session, password, ..Connect::new_session(second, 30_000) };
     replica.handle(at(3), items(vec![ShardItem::Connect(connect)], Vec::new()));
     run(&mut replica, at(3));
     for secs in 4..=40 {

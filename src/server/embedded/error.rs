@@ -19,12 +19,19 @@ use crate::wire::error_code::ErrorCode;
 /// assert!(matches!(error.kind(), ErrorKind::NoNode));
 /// # Ok::<(), zoo_server::Error>(())
 /// ```
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[error("cannot {operation} {path}: {kind}")]
 pub struct Error {
     operation: &'static str,
     path: String,
     kind: Box<ErrorKind>,
+}
+
+/// Prints the message, because `unwrap` and a `main` that returns the error use this form.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 impl Error {
@@ -127,7 +134,10 @@ impl From<OperationError> for ErrorKind {
             OperationError::NodeExists(_) => Self::NodeExists,
             OperationError::NotEmpty(_) => Self::NotEmpty,
             OperationError::BadVersion { .. } => Self::BadVersion,
-            OperationError::BadPath(_) | OperationError::TooLong { .. } => Self::InvalidArgument(error.to_string()),
+            OperationError::BadPath(_) | OperationError::NegativeVersion | OperationError::TooLong { .. } => {
+                Self::InvalidArgument(error.to_string())
+            }
+            OperationError::EphemeralParent => Self::Rejected(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
             OperationError::Full => Self::DiskFull,
             OperationError::Failed(error) => Self::Storage(error),
         }

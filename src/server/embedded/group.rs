@@ -121,7 +121,12 @@ impl Group {
     /// Waits for a leader and returns its index. A standalone server is its own leader.
     pub(super) fn leader(&self, timeout: Duration) -> Result<usize, Error> {
         let is_leading = |node: &Node| matches!(node.mode().as_deref(), Some("leader" | "standalone"));
-        self.wait_for(timeout, || self.nodes.iter().position(is_leading))
+        // A leader reports its mode for a moment after it has lost its quorum.
+        self.wait_for(timeout, || self.nodes.iter().position(is_leading).filter(|_| self.has_quorum()))
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.nodes.iter().filter(|node| node.is_running()).count() > self.nodes.len() / 2
     }
 
     /// Waits until every running server accepts clients.
@@ -136,8 +141,7 @@ impl Group {
         let old_leader = self.leader(timeout)?;
         self.end(old_leader, Server::stop);
         // The old leader stays out of the election if possible, because it would probably win again.
-        let has_quorum = self.nodes.iter().filter(|node| node.is_running()).count() > self.nodes.len() / 2;
-        let elected = if has_quorum { self.leader(timeout).map(drop) } else { Ok(()) };
+        let elected = if self.has_quorum() { self.leader(timeout).map(drop) } else { Ok(()) };
         self.start(old_leader)?;
         elected?;
         self.wait_until_serving()?;

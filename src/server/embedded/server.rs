@@ -195,7 +195,7 @@ impl ZookeeperServer {
         self.address().to_string()
     }
 
-    /// Returns a client with a new session on this server.
+    /// Returns a client with a new session on this server. The client does not keep the server running.
     ///
     /// # Errors
     /// [`ErrorKind::NotRunning`] or [`ErrorKind::NoLeader`].

@@ -36,6 +36,7 @@ use crate::wire::stat::Stat;
 ///
 /// The crate page explains [versions](crate#versions) and [calls from async code](crate#calls-from-async-code). The
 /// directory has the server's format, so a standalone server can serve it after the storage is closed.
+/// Never open the directory of an ensemble member: the other members would not learn of the changes.
 pub struct Storage {
     tree: DurableTree,
     directory: PathBuf,

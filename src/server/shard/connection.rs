@@ -412,7 +412,7 @@ impl Connection {
 
     /// Whether there is something for the socket.
     pub(super) fn has_unsent(&self) -> bool {
-        !self.out.is_empty() || self.deferred.is_some() || self.tls.as_ref().is_some_and(|tls| tls.wants_to_say())
+        !self.out.is_empty() || self.deferred.is_some() || self.tls.as_ref().is_some_and(|tls| tls.has_output())
     }
 
     /// Wakes the reader if it waits and has something to do.

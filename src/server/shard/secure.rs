@@ -173,7 +173,7 @@ impl Shard {
         let secured = connection.tls.as_mut().expect("a secured connection keeps its session");
         let before = bytes.len();
         let taken = secured.session().take(records, bytes);
-        if secured.session().wants_to_say() {
+        if secured.session().has_output() {
             State::mark_dirty(connection, &mut state.dirty);
         }
         match taken {

@@ -78,8 +78,8 @@ impl Secured {
     }
 
     /// Whether there is something to send besides answers.
-    pub(super) fn wants_to_say(&self) -> bool {
-        !self.sealed.is_empty() || self.session.wants_to_say()
+    pub(super) fn has_output(&self) -> bool {
+        !self.sealed.is_empty() || self.session.has_output()
     }
 
     /// The remaining records, followed by `close_notify`.

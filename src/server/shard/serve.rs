@@ -218,7 +218,7 @@ impl Shard {
             // Its requests must not make others wait while its client is slow to read.
             own.abandon_queue();
         }
-        let _ = timeout(self.options.drain_timeout, self.last_words_sent(slot)).await;
+        let _ = timeout(self.options.drain_timeout, self.output_sent(slot)).await;
         while !self.state.borrow_mut().watches.drop_some(State::watcher(slot), WATCHES_AT_ONCE) {
             yield_now().await;
         }
@@ -257,7 +257,7 @@ impl Shard {
     }
 
     /// Waits until a closing connection has sent its last response.
-    async fn last_words_sent(&self, slot: u32) {
+    async fn output_sent(&self, slot: u32) {
         poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
             match state.connections.get_mut(slot) {

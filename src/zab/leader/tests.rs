@@ -584,7 +584,7 @@ fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
     for (server, kind) in [(3, PacketType::FOLLOWERINFO), (4, PacketType::OBSERVERINFO)] {
         let mut leader = established();
         leader.link_opened(NOW, B);
-        assert_eq!(feed(&mut leader, B, info(kind, server, 7)), [], "it waits: this leader has just come to office");
+        assert_eq!(feed(&mut leader, B, info(kind, server, 7)), [], "it waits: this leader was just elected");
         assert_eq!(leader.promised_beyond(), Some(Epoch(7)));
         let mut now = NOW;
         while now + Duration::from_secs(5) < NOW + init {

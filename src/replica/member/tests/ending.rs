@@ -43,7 +43,8 @@ fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_th
         world.has_apache_learners = are_apaches;
         world.run(2_000);
         assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
-        let mut open = |id| match &world.ask(id, ShardItem::Connect(Connect::anew(OTHER, 30_000)), Vec::new())[..] {
+        let mut open = |id| match &world.ask(id, ShardItem::Connect(Connect::new_session(OTHER, 30_000)), Vec::new())[..]
+        {
             [(ReplyKind::Opened { session, .. }, _)] => (id, *session),
             other => panic!("no session on server {id}: {other:?}"),
         };

@@ -45,12 +45,12 @@ impl World {
     }
 
     fn open(&mut self, id: i64) -> (SessionId, Password) {
-        self.connects(id, Connect::anew(CONNECTION, 60_000)).expect("a session")
+        self.connects(id, Connect::new_session(CONNECTION, 60_000)).expect("a session")
     }
 
     /// The response to a client that connects to this server with a password. There is none if the password is wrong.
     fn comes(&mut self, id: i64, session: SessionId, password: Password) -> Option<Password> {
-        let connect = Connect { session, password: Some(password), ..Connect::anew(SECOND, 60_000) };
+        let connect = Connect { session, password: Some(password), ..Connect::new_session(SECOND, 60_000) };
         self.connects(id, connect).map(|(_, password)| password)
     }
 

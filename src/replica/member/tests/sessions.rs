@@ -17,7 +17,7 @@ impl World {
 
     /// The client of a session comes to this server, over [`SECOND`].
     fn come(&mut self, id: i64, session: SessionId) {
-        let connect = Connect { session, password: Some(password(session)), ..Connect::anew(SECOND, 30_000) };
+        let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
         self.told.clear();
         let items = vec![ShardItem::Connect(connect)];
         self.events.push_back((id, Event::Shard(ShardBatch { bodies: Vec::new(), items })));
@@ -118,7 +118,7 @@ fn a_connection_that_the_session_has_left_does_not_keep_it_alive() {
         for (first, second) in PAIRS {
             let mut world = World::of_three(role);
             let session = world.open_session_for(first, 4_000);
-            let connect = Connect { session, password: Some(password(session)), ..Connect::anew(SECOND, 4_000) };
+            let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 4_000) };
             world.ask(second, ShardItem::Connect(connect), Vec::new());
             world.told.clear();
             for _ in 0..24 {

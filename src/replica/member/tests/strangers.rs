@@ -161,7 +161,7 @@ fn a_sync_of_a_moved_session_does_not_block_later_ones() {
 fn a_client_that_comes_to_a_joining_server_is_sent_on_and_keeps_its_session() {
     let mut world = world(true, false);
     let session = world.open_session(1);
-    let connect = || Connect { session, password: Some(password(session)), ..Connect::anew(CONNECTION, 30_000) };
+    let connect = || Connect { session, password: Some(password(session)), ..Connect::new_session(CONNECTION, 30_000) };
     for _ in 0..2 {
         let replies = world.ask(4, ShardItem::Connect(connect()), Vec::new());
         assert!(matches!(replies[..], [(ReplyKind::Close, _)]), "{replies:?}");

@@ -65,7 +65,7 @@ fn requests_of_others_come_between_the_steps_of_a_long_end() {
     replica.handle(at(1), items(vec![heard(session, at(1))], Vec::new()));
     let (mut told, mut left) = (Vec::new(), Vec::new());
     for _ in 0..20 {
-        let connect = ShardItem::Connect(Connect::anew(OTHER, 30_000));
+        let connect = ShardItem::Connect(Connect::new_session(OTHER, 30_000));
         replica.handle(at(1), items(vec![connect], Vec::new()));
         told.extend(step(&mut replica, at(1)));
         left.push(replica.core().pipeline().view().ephemeral_count());
