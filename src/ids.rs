@@ -80,8 +80,8 @@ impl Epoch {
 /// Identifies a history. A leader that has no id chooses one, and members save it with the data. Apache ZooKeeper has
 /// no such id. 0 means unknown.
 ///
-/// If that leader has no data either, the history begins with it. The id then holds the byte `0xe5`, the time in units of
-/// 16 ms (38 bits) and 18 random bits. All other ids are random, and say nothing about the beginning.
+/// If that leader has no data either, it starts a new history. The id then holds the byte `0xe5`, the time in units of
+/// 16 ms (38 bits) and 18 random bits. All other ids are random, and do not show when the history began.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -114,7 +114,8 @@ impl HistoryId {
         self.beginning().is_some() && !self.is_younger_than(Self::beginning_at(unix_ms, 0))
     }
 
-    /// Whether this history began with an empty tree, later than `other`. An unknown beginning counts as earlier.
+    /// Whether this history began with an empty tree, later than `other`. A history with an unknown start time counts
+    /// as older.
     pub fn is_younger_than(self, other: Self) -> bool {
         self.beginning() > other.beginning()
     }

@@ -1,4 +1,5 @@
-//! Time as plain numbers, so that no core can read a clock. The I/O layer reads the clock and passes the time in.
+//! Time as plain numbers, so that no state machine can read a clock. The I/O layer reads the clock and passes the time
+//! in.
 //!
 //! The two types must not be mixed. [`Instant`] is monotonic and measures durations. [`WallTime`] is stored in a
 //! znode's `ctime` and `mtime`, and may jump.

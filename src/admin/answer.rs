@@ -385,7 +385,7 @@ fn mntr(out: &mut String, status: &Status) {
     tell("global_sessions", &monitor.global_sessions);
     tell("local_sessions", &monitor.local_sessions);
     tell("auth_failed_count", &monitor.auth_failed);
-    // Before the first answer, -1 as in `BufferStats`.
+    // Before the first response the sizes are -1, as in `BufferStats`.
     let size = |size: fn(&ResponseBytes) -> u64| monitor.response_bytes.as_ref().map_or(-1, |bytes| size(bytes) as i64);
     tell("last_client_response_size", &size(|bytes| bytes.last));
     tell("max_client_response_size", &size(|bytes| bytes.max));

@@ -42,7 +42,7 @@ names! {
         SyncProcessorQueued = "sync_processor_request_queued",
         /// Syncs of the log that took longer than `fsync.warningthresholdms`.
         SlowSyncs = "fsync_threshold_exceed_count",
-        /// Digests that did not agree with a transaction's.
+        /// Transactions whose digest differed from the tree's.
         DigestMismatches = "digest_mismatches_count",
         /// Connections closed because too many TLS handshakes were in progress.
         TlsHandshakesExceeded = "tls_handshake_exceeded",
@@ -54,9 +54,9 @@ names! {
         StaleReplies = "stale_replies",
         /// TLS connections closed because the server was not serving.
         ClosedNotServing = "cnxn_closed_without_zk_server_running",
-        /// Changes of znodes in the batches that this server launched.
+        /// Znode changes in the batches that this server started.
         ChangesQueued = "outstanding_changes_queued",
-        /// Those changes that no longer wait for their commit.
+        /// Queued znode changes that are no longer waiting for their commit.
         ChangesRemoved = "outstanding_changes_removed",
         /// Learners that the leader synchronized by sending the missing records.
         DiffSyncs = "diff_count",
@@ -120,7 +120,7 @@ names! {
         InflightDiffs = "inflight_diff_count",
         /// Like `InflightDiffs`, for SNAP.
         InflightSnaps = "inflight_snap_count",
-        /// Transactions that waited for the launch of one batch.
+        /// Transactions that were waiting when a batch started.
         PrepQueueSize = "prep_processor_queue_size",
         /// Requests that a learner took from its shards in one turn.
         LearnerQueueSize = "learner_request_processor_queue_size",
@@ -192,7 +192,7 @@ names! {
         ReadCommitProc = "read_commitproc_time_ms",
         /// The same values as `Update`, on ensemble members.
         WriteCommitProc = "write_commitproc_time_ms",
-        /// The turn that commits and publishes a write of another server's client.
+        /// The duration of the turn that commits and publishes a write from another server's client.
         ServerWriteCommitted = "server_write_committed_time_ms",
     }
 }
@@ -251,7 +251,7 @@ impl Figures {
         self.measures[measure as usize].get_or_insert_default().merge(values);
     }
 
-    /// Records a latency that `count` requests had.
+    /// Records the same latency for `count` requests.
     pub fn record_latency(&mut self, latency: Latency, took: Duration, count: u64) {
         if count > 0 {
             self.latencies[latency as usize].get_or_insert_default().record_n(took, count);

@@ -79,7 +79,7 @@ impl Word {
         WORDS.into_iter().find(|word| word.bytes() == bytes)
     }
 
-    /// Its four bytes.
+    /// The command's four bytes.
     pub const fn bytes(self) -> [u8; 4] {
         match self {
             Self::Conf => *b"conf",
@@ -104,7 +104,7 @@ impl Word {
         }
     }
 
-    /// Its name, as the whitelist spells it.
+    /// The command's name in the whitelist.
     pub fn name(self) -> &'static str {
         match self {
             Self::Conf => "conf",

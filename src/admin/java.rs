@@ -51,7 +51,7 @@ impl Civil {
     fn new(time: WallTime) -> Self {
         let seconds = time.0.div_euclid(1000);
         let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-        // Years that begin in March put the leap day last; 719468 days lie between 0000-03-01 and 1970-01-01.
+        // Years start in March here, so the leap day comes last. There are 719468 days from 0000-03-01 to 1970-01-01.
         let shifted = days + 719_468;
         let era = shifted.div_euclid(146_097);
         let day_of_era = shifted.rem_euclid(146_097);

@@ -29,7 +29,8 @@ pub struct LearnerFigures {
     pub queue_size: Tally,
     /// Time spent in that queue.
     pub queue_time: Histogram,
-    /// From a proposal to its acknowledgment. `None` before the first, and so for observers.
+    /// Time from a proposal to its acknowledgment. `None` before the first acknowledgment, so always `None` for
+    /// observers.
     pub ack_latency: Option<Histogram>,
 }
 
@@ -42,7 +43,8 @@ pub struct QuotaSums {
     pub(super) bytes_usage: i64,
 }
 
-/// Reads all quotas (Apache's `QuotaMetricsUtils`). Clients choose their number, so never call this on a shard.
+/// Reads all quotas (Apache's `QuotaMetricsUtils`). Clients can create any number of quotas, so never call this on a
+/// shard.
 pub fn quotas(view: &View) -> Namespaces<QuotaSums> {
     let read = |path: String| StatsTrack::parse(view.znode(&path).and_then(|znode| znode.data()).unwrap_or_default());
     let add = |sum: &mut i64, value: Option<i64>| *sum = sum.saturating_add(value.unwrap_or(-1));

@@ -21,8 +21,8 @@ pub struct Status {
     pub connections: Vec<ConnectionStatus>,
     /// `dump`.
     pub sessions: SessionStatus,
-    /// `wchc`, `wchp`, `wchs`: the data watches (set by getData and exists, persistent and recursive ones included; not the
-    /// child watches) of each session.
+    /// `wchc`, `wchp`, `wchs`: the data watches of each session. These are the watches set by getData and exists, and
+    /// persistent and recursive watches. Child watches are excluded.
     pub watches: BTreeMap<SessionId, BTreeSet<String>>,
     /// `mntr`.
     pub monitor: MonitorStatus,
@@ -191,7 +191,7 @@ pub struct LeaderStatus {
     pub synced_followers: u64,
     /// Observers that are up to date.
     pub synced_observers: u64,
-    /// `sync` requests that wait.
+    /// Pending `sync` requests.
     pub pending_syncs: u64,
 
     /// Time as leader, milliseconds.
@@ -201,7 +201,7 @@ pub struct LeaderStatus {
 }
 
 impl LeaderStatus {
-    /// As Java's `BufferStats`: -1 before the first.
+    /// The proposal sizes, or -1 before the first proposal, as in Java's `BufferStats`.
     pub(super) fn proposal_sizes(&self) -> [i64; 3] {
         self.proposal_size.map_or([-1; 3], |sizes| sizes.map(u64::cast_signed))
     }
@@ -285,7 +285,7 @@ pub struct MonitorStatus {
     pub response_bytes: Option<ResponseBytes>,
     /// Failed authentications.
     pub auth_failed: u64,
-    /// Since start, milliseconds.
+    /// Time since startup, milliseconds.
     pub uptime_ms: u64,
     /// Open files of the process, `None` if unknown.
     pub open_files: Option<u64>,

@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn clients_find_a_zookeeper_version_first() {
         let version = full_version();
-        // kazoo: everything up to the first character that is neither digit nor dot.
+        // kazoo parses the text up to the first character that is neither a digit nor a dot.
         let numbers = version.split(|letter: char| !letter.is_ascii_digit() && letter != '.').next().unwrap();
         assert_eq!(numbers, ZOOKEEPER_VERSION);
         let (name, built_on) = version.split_once(", built on ").expect("a time");

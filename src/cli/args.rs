@@ -25,8 +25,8 @@ Exit codes:
   2  invalid command line or configuration
   3  the data folder cannot be used";
 
-/// Quiet unless something is wrong, except for start and stop, and for a member of an ensemble: who leads since when, and why an election
-/// began.
+/// By default only problems are logged, plus startup and shutdown. An ensemble member also logs each new leader and the
+/// reason for each election.
 const LOG_LEVEL_DEFAULT: &str = "warn,server=info,ensemble=info,import=info";
 
 /// A coordination server that every ZooKeeper client can use unchanged.
@@ -232,7 +232,7 @@ pub(super) struct ImportArgs {
     #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
     pub(super) cut_at: Option<Zxid>,
 
-    /// The folder to use if both have changed. The other one is kept.
+    /// The folder to use if both version-2 and zoo-1 have changed. The other folder is kept.
     #[arg(long = "use", value_name = "FOLDER")]
     pub(super) preferred: Option<Preferred>,
 }

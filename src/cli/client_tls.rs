@@ -36,7 +36,7 @@ pub(super) struct TlsArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) client_configuration: Option<PathBuf>,
 
-    /// One such property, for example zookeeper.ssl.keyStore.password=secret.
+    /// Set one zkCli property, for example zookeeper.ssl.keyStore.password=secret.
     #[arg(short = 'D', value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(super) properties: Vec<(String, String)>,
 }
@@ -45,7 +45,7 @@ impl TlsArgs {
     /// Builds the TLS connector, or returns `None` for plaintext.
     ///
     /// # Errors
-    /// Says what is wrong with the settings or their files.
+    /// If a setting is invalid or one of its files cannot be used. The message describes the problem.
     pub(super) fn connector(&self) -> Result<Option<Connector>, String> {
         // zkCli.sh passes these variables to Java.
         let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].map(|name| std::env::var(name).unwrap_or_default()).join(" ");

@@ -104,7 +104,7 @@ fn perms_text(perms: Perms) -> String {
         .collect()
 }
 
-/// A record as JSON: ids are hexadecimal strings, times milliseconds, data base64.
+/// Formats a record as JSON. Ids are hexadecimal strings, times are milliseconds, and data is base64.
 pub(super) fn record_json(record: &TxnRecord<'_>, data: Data) -> Value {
     let header = &record.header;
     let mut value = json!({

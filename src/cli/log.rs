@@ -259,7 +259,7 @@ fn found_json(file: &str, found: &Found) -> Value {
 struct Judged {
     records: u64,
     is_digest_checked: bool,
-    /// The last gap in Apache's log. A snapshot has the transactions in it.
+    /// The last gap in Apache's log. A snapshot contains the missing transactions.
     gap: Option<(Zxid, Zxid)>,
 }
 
@@ -320,7 +320,7 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
     if apache::folder::snapshots(&mut snapshots).map_err(|error| error.to_string())?.is_empty() {
         return match gap {
             None => Ok(Judged { records, is_digest_checked: false, gap }),
-            // A member that has received a snapshot from its leader has such a gap, too.
+            // A member that has received a snapshot from its leader also has a gap in its log.
             Some((last, next)) => Err(format!(
                 "the transactions between {last} and {next} are missing. `zoo-server import --check ZOO_CFG` shows \
                  whether a snapshot in dataDir has them"
@@ -328,7 +328,7 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
         };
     }
     let mut how = apache::folder::Options::default();
-    // The configuration is unknown here, and TTL znodes are no damage.
+    // The configuration is unknown here, so enable TTL znodes: they must not be reported as damage.
     how.tree.owners.extended_types = true;
     let found =
         apache::folder::read(&mut snapshots, &mut logs, &how, &mut |_| {}).map_err(|error| error.to_string())?;
@@ -389,7 +389,7 @@ mod tests {
         dir
     }
 
-    /// What a command prints, and whether all was well.
+    /// Runs a command. Returns whether it succeeded, and its output.
     fn said(line: &str, path: &Path) -> (bool, String) {
         let words = ["zoo-server"].into_iter().chain(line.split_whitespace()).map(str::to_owned);
         let words = words.chain([path.display().to_string()]);
@@ -408,7 +408,7 @@ mod tests {
         }
     }
 
-    /// The only file whose name begins so.
+    /// The path of the only file whose name begins with `start`.
     fn file(dir: &Path, start: &str) -> PathBuf {
         let mut names: Vec<_> = fs::read_dir(dir.join("zoo-1"))
             .expect("listed")
@@ -448,7 +448,7 @@ mod tests {
             "{text}"
         );
 
-        // One byte of the third record.
+        // Corrupt one byte of the third record.
         let segment = file(dir.path(), "log.0");
         let mut bytes = fs::read(&segment).expect("read");
         let at = bytes.windows(2).position(|two| two == b"/c").expect("the path is there");
@@ -485,7 +485,7 @@ mod tests {
         });
         let header = TxnHeader { session: SessionId(1), cxid: 1, zxid: Zxid(1), time: WallTime(1), op: OpCode::CREATE };
         let mut bytes = Vec::new();
-        // The digest of some other tree.
+        // This digest does not match the tree.
         let digest = Some(TxnDigest { version: TxnDigest::VERSION, tree: 12345 });
         TxnRecord { header, txn, digest }.encode(&mut bytes);
         let mut builder = BatchBuilder::new();

@@ -4,9 +4,9 @@
 //! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and one more per
 //! [`PERIOD`]. Further lines are counted and summarized at the end of the period or at exit.
 //!
-//! Lines are counted by the address that they name, or by the server id if they name no address. So many lines about an unknown server do not
-//! hide those about a member. The address comes first, because an unknown server can claim any id. Beyond [`SUBJECTS_MAX`], addresses and
-//! servers share one count.
+//! Lines are counted by the address that they name, or by the server id if they name no address. A flood of lines about
+//! an unknown server therefore does not suppress lines about a member. The address takes precedence, because an unknown
+//! server can claim any id. Beyond [`SUBJECTS_MAX`], addresses and servers share one count.
 //!
 //! Two kinds of lines are not limited: debug lines, and those of the [`UNLIMITED_TARGETS`].
 
@@ -171,7 +171,7 @@ impl Summary {
     }
 }
 
-/// What a line is about.
+/// The address or server that a log line refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Subject {
     /// The line has no address or server id.
@@ -182,7 +182,7 @@ enum Subject {
 }
 
 impl Subject {
-    /// From an address with or without a port, as `Display` or an `Option`'s `Debug` writes it.
+    /// Parses an address with or without a port, as formatted by `Display` or by an `Option`'s `Debug`.
     fn of_address(text: &str) -> Option<Self> {
         let text = text.strip_prefix("Some(").and_then(|text| text.strip_suffix(')')).unwrap_or(text);
         let address = text.parse().map(|address: SocketAddr| address.ip()).or_else(|_| text.parse()).ok()?;
@@ -228,7 +228,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts what is logged.
+    /// Counts the logged lines.
     struct Count(Arc<AtomicU32>);
 
     impl<S: Subscriber> Layer<S> for Count {

@@ -49,7 +49,7 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
     started.map_err(|error| error.to_string())
 }
 
-/// The filter takes any unknown word for a target. So a typo would turn off all logging.
+/// Rejects unknown targets. The filter treats any unknown word as a target, so a typo would turn off all logging.
 fn check_targets(filter: &str) -> Result<(), String> {
     const TARGETS: [&str; 5] = ["server", "ensemble", "storage", "import", "client"];
     let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();
@@ -133,7 +133,7 @@ struct Waiting {
 }
 
 impl Shared {
-    /// Held for as long as it takes to copy a line.
+    /// Callers hold the lock only long enough to copy a line.
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -22,7 +22,7 @@ pub(super) fn machine() -> Machine {
     Machine { cores, core_of_disk: interrupts::core_of_disk }
 }
 
-/// For `envi`.
+/// The values that the four-letter command `envi` reports.
 pub(super) fn environment() -> EnvironmentStatus {
     let (user_name, user_home, user_dir) = crate::rt::process::user();
     // Use Java's architecture names.

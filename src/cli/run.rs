@@ -88,7 +88,8 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     Ok(Some((server, banner)))
 }
 
-/// Threads reserve address space that they do not use. With less than this the server fails at its first connections, if it starts at all.
+/// Minimum address space, which includes the space that threads reserve but do not use. With less, the server fails at
+/// startup or on its first connections.
 const ADDRESS_SPACE_MIN: u64 = 512 << 20;
 
 fn check_address_space(limit: u64) -> Result<(), Failure> {
@@ -102,7 +103,7 @@ fn check_address_space(limit: u64) -> Result<(), Failure> {
     Err(Failure::new(EXIT_FAILED, problem, None, Some(advice)))
 }
 
-/// Servers do not authenticate each other yet.
+/// Warns if other machines can reach the quorum or election port, because servers do not authenticate each other yet.
 fn warn_of_exposed_ports(config: &Config) {
     let ports = config.quorum.as_ref().map(config::QuorumConfig::exposed_ports).unwrap_or_default();
     if !ports.is_empty() {
@@ -114,7 +115,7 @@ fn warn_of_exposed_ports(config: &Config) {
     }
 }
 
-/// Unknown keys are misspellings more often than not.
+/// Rejects unknown keys unless they are allowed, because most of them are misspellings.
 fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure> {
     let unknown = config.notices.unknown_keys();
     if unknown.is_empty() || are_unknown_allowed {

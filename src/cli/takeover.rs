@@ -28,14 +28,15 @@ use crate::storage::apache::origin::{Decision, Standing};
 use crate::storage::epochs::Epochs;
 use crate::time::WallTime;
 
-/// Marker file in `dataDir`: this server has written to its own folder since `version-2` was made or taken over.
+/// Marker file in `dataDir`. It records that this server has written to its own folder since `version-2` was exported
+/// or imported.
 const USED: &str = "zoo-1.used";
 
 /// Marker file, written before our folders in `dataDir` and `dataLogDir` are renamed. After a crash, the next start renames the rest.
 const SET_ASIDE: &str = "set-aside";
 
 /// File in `dataDir` with a member's accepted epoch and whether its history is in doubt, as in `7 false`. It preserves
-/// both from the renaming of the old `zoo-1` until the new one is complete.
+/// both values after the old `zoo-1` is renamed, until the new `zoo-1` is complete.
 const PROMISED: &str = "zoo-1.promised";
 
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
@@ -360,7 +361,7 @@ fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
     ended(if args.check {
         check(args).map_err(|mut failure| {
-            // Damage is a finding of the check, and has the same code as the other findings.
+            // With `--check`, damaged data has the same exit code as any other problem that the check finds.
             if failure.code == EXIT_DATA {
                 failure.code = EXIT_FAILED;
             }
@@ -422,8 +423,8 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// Hands files that root has created in `zoo-1` to the owner of the enclosing folder, so that the server's user can
-/// open them.
+/// If root has created files in `zoo-1`, changes their owner to that of the enclosing folder, so that the server's user
+/// can open them.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);

@@ -12,7 +12,7 @@ use crate::wire::op::OpCode;
 /// exceed that.
 const FRAME_LEN_MAX: usize = 256 << 20;
 
-/// How much one read asks for.
+/// The number of bytes that one read requests.
 const READ_LEN: usize = 64 << 10;
 
 /// Appends the frame of a request whose body `encode` writes.
@@ -63,7 +63,7 @@ impl FrameReader {
             self.start = 0;
         }
         if self.buffer.len() - self.end < READ_LEN {
-            // Doubling, so that a long frame is not copied once for every read.
+            // Double the buffer, so that a long frame is not copied once for every read.
             self.buffer.resize((self.buffer.len() * 2).max(self.end + READ_LEN), 0);
         }
         let read = stream.read(&mut self.buffer[self.end..])?;
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
     use crate::wire::jute::Put;
 
-    /// Gives its bytes `step` at a time.
+    /// A reader that returns `step` bytes at a time.
     struct Dripping<'a> {
         bytes: &'a [u8],
         step: usize,

@@ -167,8 +167,8 @@ impl Client {
         if !state.connection.is_alive() || state.is_closing {
             return Err(state.failure());
         }
-        // Set this before sending. The server disconnects after its response, which must not be reported as a
-        // connection loss.
+        // Set this before sending. The server disconnects after its response, and that disconnect must not be reported
+        // as a connection loss.
         state.is_closing = op == OpCode::CLOSE_SESSION;
         state.last_xid = next_xid(state.last_xid);
         let xid = Xid(state.last_xid);

@@ -46,7 +46,7 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Appends the frame of its `auth` request.
+    /// Appends the frame of the `auth` request for this identity.
     pub(super) fn put_request(&self, out: &mut Vec<u8>) {
         let request = AuthRequest { kind: 0, scheme: self.scheme.as_str().into(), auth: Some(&self.credentials) };
         put_request(out, Xid::AUTH, OpCode::AUTH, |out| request.encode(out));
@@ -92,11 +92,11 @@ impl Writer {
 
 /// Where the background thread blocks, which decides how to stop it.
 pub(super) enum Activity {
-    /// It waits on the condition variable, or does not block.
+    /// The thread waits on the condition variable, or does not block.
     Idle,
-    /// It resolves a name or connects. Only its timeout can end that.
+    /// The thread resolves a name or connects. This cannot be interrupted before it times out.
     Dialing,
-    /// It reads from this socket. A shutdown interrupts it.
+    /// The thread reads from this socket. Shutting the socket down interrupts the read.
     Reading(Arc<TcpStream>),
 }
 
@@ -108,7 +108,7 @@ pub(super) struct State {
     pub(super) timeout: Duration,
     pub(super) last_zxid: Zxid,
     pub(super) last_xid: i32,
-    /// In the order of their xids, which is the order of the responses.
+    /// The pending requests in xid order, which is also the order of the responses.
     pub(super) pending: VecDeque<Pending>,
     /// The frames of pending requests that were submitted while disconnected.
     pub(super) unsent: Vec<u8>,

@@ -19,7 +19,7 @@ use crate::wire::request::{AuthRequest, SetWatchesRequest};
 use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::watch_event::put_event_frame;
 
-/// Far beyond what anything here takes.
+/// A timeout far longer than any test here needs.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// One accepted connection, as the scripted server sees it.
@@ -27,7 +27,7 @@ struct Peer(TcpStream);
 
 impl Peer {
     fn accept(listener: &TcpListener) -> Self {
-        // Polled, so that a client that does not come fails the test and does not hang it.
+        // Poll, so that the test fails instead of hanging if the client never connects.
         listener.set_nonblocking(true).expect("a listener can poll");
         let deadline = Instant::now() + WAIT_MAX;
         let stream = loop {
@@ -52,7 +52,7 @@ impl Peer {
         payload
     }
 
-    /// Reads the connect request; answers with `timeout_ms`.
+    /// Reads the connect request, and responds with `timeout_ms`.
     fn handshake(&mut self, session: i64, timeout_ms: i32) -> (SessionId, Zxid) {
         let payload = self.frame();
         let request = ConnectRequest::decode(&mut Reader::new(&payload)).expect("a connect request");
@@ -71,7 +71,7 @@ impl Peer {
         (request.session, request.last_zxid_seen)
     }
 
-    /// The next request that is no ping.
+    /// Returns the next request that is not a ping.
     fn request(&mut self) -> (RequestHeader, Vec<u8>) {
         loop {
             let payload = self.frame();
@@ -185,7 +185,7 @@ fn events_come_before_the_answers_behind_them() {
         put_event_frame(&mut out, EventType::NodeCreated, "/a", Zxid(2));
         put_reply(&mut out, xid, Zxid(2), |out| out.put_ustring("/a"));
         peer.send(&out);
-        // An answer to nothing: the client must not trust this connection any more.
+        // After a response that matches no request, the client must close the connection.
         let mut out = Vec::new();
         put_header_reply(&mut out, Xid(77), Zxid(2), ErrorCode::OK);
         peer.send(&out);

@@ -12,13 +12,13 @@ pub struct ClientConfig {
     /// `clientPort` and `clientPortAddress`, or the client address of this server's own `server.N` line. `None` if there is only
     /// the port for TLS.
     pub listen: Option<Listen>,
-    /// `clientPortListenBacklog`; `None` leaves it to the server (Java's is 50).
+    /// `clientPortListenBacklog`. With `None`, the server uses its own default (Java's default is 50).
     pub listen_backlog: Option<u32>,
     /// `maxClientCnxns`: connections from one address; `None` is no limit.
     pub cnxns_per_address_max: Option<u32>,
     /// `maxCnxns`: total connections; `None` is no limit.
     pub cnxns_max: Option<u32>,
-    /// `nio.sessionlessCnxnTimeout`, milliseconds: a connection without a session is closed after it.
+    /// `nio.sessionlessCnxnTimeout`, milliseconds: a connection without a session is closed after this time.
     pub sessionless_timeout_ms: u32,
     /// `jute.maxbuffer`, bytes: a longer request is refused and its connection closed.
     pub request_len_max: u32,

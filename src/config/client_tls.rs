@@ -169,7 +169,7 @@ mod tests {
         let certificate = ("ssl.keyStore.location", both.as_str());
         let pair = |key| with(&[secure[0], secure[1], certificate, (PRIVATE_KEY, key)]);
         assert!(with(&[secure[0], secure[1], certificate]).expect("one file").is_some());
-        // The first key counts, which is that of the first file.
+        // If both files contain a key, the key in the first file is used.
         assert!(pair(&other).expect("two files").is_some());
         assert!(pair("/none").expect_err("no such file").contains("/none"));
         let lone = with(&[secure[0], secure[1], (PRIVATE_KEY, both.as_str())]);

@@ -7,9 +7,9 @@
 //! If all disk interrupts go to one core, that core comes first. The log waits for the disk there, which avoids a
 //! cross-core wake-up (`rt/interrupts.rs`; 50 us per unbatched write on the development machine).
 //!
-//! With one core, all threads share it. With two, the log gets one. Shard and replica run as one thread on the other,
-//! so function calls replace wake-ups. The alternative is replica and log on one core and the shard on the other.
-//! Compared with that, on 2 virtual cores shared with the clients:
+//! With one core, all threads share it. With two cores, the log gets one. Shard and replica run as one thread on the
+//! other, so function calls replace wake-ups. The alternative is to run replica and log on one core and the shard on
+//! the other. On 2 virtual cores shared with the clients, the chosen layout compares with that alternative as follows:
 //!
 //! - A single write takes 0.8 x the time.
 //! - Durable write throughput is 1.1 to 1.3 x, from 4 clients with 1 outstanding request to 32 clients with 32.
@@ -31,7 +31,8 @@ pub const SHARDS_MAX: usize = 256;
 const SHARED_CORES_MAX: usize = 4;
 
 /// Default time, in microseconds, that a replica or log on a dedicated core polls for work before it sleeps. A
-/// cross-core wake-up costs 5 to 40 us. Spinning for as long as a sleep would cost is at worst twice the optimum.
+/// cross-core wake-up costs 5 to 40 us. If the spin time equals the cost of sleeping, the total cost is at most twice
+/// the optimum.
 pub const SPIN_US_DEFAULT: u32 = 50;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.

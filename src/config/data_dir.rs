@@ -147,7 +147,7 @@ pub fn check_voter(
 /// member as new, because the member may have lost writes with its log.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
-    // Misplaced segments next to the snapshots are rejected with better advice when the disk is opened.
+    // Segments that are misplaced next to the snapshots pass here. Opening the disk rejects them with better advice.
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(prepare(&data, &log, false).unwrap(), folders);
     }
 
-    /// 2325, for a folder of the log's own that is not mounted.
+    /// ZOOKEEPER-2325, for a separate `dataLogDir` that is not mounted.
     #[test]
     fn a_server_whose_log_is_gone_is_not_started() {
         let (data, log) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -19,14 +19,15 @@
 //! names. If zoo.cfg is a symbolic link, `dataDir` gets a copy, because the target may be replaced at any time (a
 //! ConfigMap). At startup the newer configuration wins.
 //!
-//! A volume can be copied to other machines, where the servers must not connect to the original ensemble. So files in `dataDir` record the
-//! members that zoo.cfg had when they were written ([`IN_ZOO_CFG`]), and are ignored if zoo.cfg has other addresses now.
+//! A volume can be copied to other machines, where the servers must not connect to the original ensemble. So files in
+//! `dataDir` record the members that zoo.cfg had when they were written ([`IN_ZOO_CFG`]). The files are ignored if
+//! zoo.cfg now has other addresses.
 //!
 //! # A crash between two operations
 //!
-//! The order of the operations guarantees that a restart finds every configuration that this server has acknowledged, as the committed or
-//! as the proposed one. A server that is not in its own configuration still needs its own addresses: a comment in the dynamic file has them
-//! ([`NOT_A_MEMBER`]).
+//! The order of the file operations guarantees that a restart finds every configuration that this server has
+//! acknowledged, either as committed or as proposed. A server that is not a member of its current configuration still
+//! needs its own addresses. A comment in the dynamic file stores them ([`NOT_A_MEMBER`]).
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -60,10 +61,10 @@ impl ConfigFiles {
     }
 }
 
-/// Starts the comment with this server's own line, if the configuration does not contain it.
+/// Prefix of the comment that stores this server's own `server.N` line if the configuration lacks it.
 const NOT_A_MEMBER: &str = "# not a member: ";
 
-/// Starts the comments with the members that zoo.cfg had.
+/// Prefix of the comments that record the members that zoo.cfg had.
 const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 
 /// Base name of the dynamic files if the server has no zoo.cfg.
@@ -119,8 +120,8 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     entries.filter_map(|entry| version(entry.path())).collect()
 }
 
-/// Whether this file came with a volume copied from another machine. If so, the addresses in zoo.cfg differ both from
-/// this file's and from those that zoo.cfg had when the file was written.
+/// Whether this file came with a volume copied from another machine. That is assumed if the addresses in zoo.cfg match
+/// neither the file's members nor the members that zoo.cfg had when the file was written.
 pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
     let Ok(text) = fs::read_to_string(file) else { return false };
     let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
@@ -128,7 +129,8 @@ pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) 
     has_moved(&before.join("\n")) && has_moved(&text)
 }
 
-/// This server's own `server.N` line, if it is in a comment because the configuration does not contain it: key and value.
+/// Returns the key and value of this server's own `server.N` line from the file's comment. The comment exists only if
+/// the configuration lacks that line.
 pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
     let bytes = fs::read(file).ok()?;
     let text = String::from_utf8_lossy(&bytes);
@@ -137,7 +139,8 @@ pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
 }
 
 impl DynamicFiles {
-    /// For a server that starts with these configurations. `own` is its line in one of them, or in an earlier one.
+    /// Creates the file set for a server that starts with these configurations. `own` is the server's line in one of
+    /// them, or in an earlier configuration.
     pub(super) fn new(
         files: &ConfigFiles,
         data_dir: &Path,
@@ -258,7 +261,7 @@ impl ConfigStore for DynamicFiles {
     }
 }
 
-/// Makes zoo.cfg point to this dynamic file. `own` is this server's line in it.
+/// Makes zoo.cfg point to this dynamic file. `own` is this server's line in the dynamic file.
 fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>) -> Result<(), String> {
     let erase = Erase {
         client: own.is_some_and(|own| own.client.is_some()),
@@ -287,7 +290,7 @@ impl Erase {
     }
 }
 
-/// zoo.cfg without its members, and with the path of the file that has them.
+/// Returns the contents of zoo.cfg with the member lines removed and the path of the dynamic file added.
 fn edit_static(bytes: &[u8], dynamic: &Path, erase: Erase) -> Result<Vec<u8>, properties::MalformedEscape> {
     let mut lines = natural_lines(bytes);
     for entry in properties::parse(bytes)? {

@@ -140,7 +140,7 @@ mod tests {
         parse(&lines, text.contains("multi"))
     }
 
-    /// The forms of a line are tested in `quorum::member`; here, that the error names the line.
+    /// `quorum::member` tests the syntax of a line. This test checks that the error cites the line.
     #[test]
     fn a_server_line_that_is_wrong_is_named() {
         for (text, kind, words) in [

@@ -1,9 +1,9 @@
 //! The shell scripts next to zoo.cfg that Apache's start scripts source ([`NAMES`]). Many operators keep their JVM
 //! flags there.
 //!
-//! No shell is run. Plain assignments are evaluated, with variables and quotes as in
-//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. A command substitution becomes [`UNKNOWN`], so that the other flags of
-//! the assignment still apply. Such lines and all others are reported, so that the operator can set those flags elsewhere.
+//! No shell is run. Plain assignments are evaluated, with variables and quotes as in `export JVMFLAGS="$JVMFLAGS
+//! -Dkey=value"`. A command substitution becomes [`UNKNOWN`], so that the other flags of the assignment still apply.
+//! Every line that is not a plain assignment is reported, so that the operator can set its flags elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,7 +87,7 @@ fn is_of_name(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '_'
 }
 
-/// One word of a command, variables replaced and quotes removed.
+/// One word of a command, after variable expansion and quote removal.
 #[derive(Debug, Default)]
 struct Word {
     text: String,
@@ -98,7 +98,7 @@ struct Word {
 }
 
 impl Word {
-    /// Name (perhaps with a plus sign) and value.
+    /// Splits an assignment into name and value. For `+=`, the name keeps the plus sign.
     fn assignment(&self) -> Option<(&str, &str)> {
         self.text.split_once('=').filter(|(name, _)| is_name(name.strip_suffix('+').unwrap_or(name)))
     }

@@ -12,7 +12,7 @@ pub enum Location {
     Line {
         /// The file as it was named.
         file: PathBuf,
-        /// From 1.
+        /// The line number, starting at 1.
         line: usize,
     },
     /// A file as a whole.
@@ -63,7 +63,7 @@ pub enum ErrorKind {
 pub struct ConfigError {
     /// The error category.
     pub kind: ErrorKind,
-    /// The location, if there is one. For example, a missing key has none if there is no file.
+    /// The location, if there is one. For example, a missing key has no location if there is no configuration file.
     pub place: Option<Location>,
     /// The key at fault, as it was written.
     pub key: Option<String>,

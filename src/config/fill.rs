@@ -27,11 +27,12 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
 /// A record can be longer than its request: it adds a sequential znode's path, a header, and a stat for each part of a
-/// multi. A closeSession record lists all ephemerals of the session, however short the request was.
+/// multi. A closeSession record lists all ephemerals of the session, although its request is short.
 const RECORD_LEN_MIN: usize = 8 << 20;
 
-/// The longest transaction, in bytes. Apache's servers reject records longer than `jute.maxbuffer` plus its extra size, by default twice
-/// `jute.maxbuffer`. Requests within `jute.maxbuffer` exceed that only if their ACLs name `auth` very often.
+/// The longest transaction, in bytes. Apache's servers reject records longer than `jute.maxbuffer` plus its extra size,
+/// by default twice `jute.maxbuffer`. A request within `jute.maxbuffer` yields such a record only if its ACLs have many
+/// `auth` entries.
 fn txn_bytes_max(request_len_max: usize) -> usize {
     let apaches_max = request_len_max.saturating_add(request_len_max.max(1024));
     apaches_max.saturating_sub(pipeline::TXN_OVERHEAD_BYTES).max(pipeline::TXN_OVERHEAD_BYTES)

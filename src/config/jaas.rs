@@ -25,7 +25,7 @@ pub(super) struct LoginModule {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{problem}")]
 pub(super) struct JaasError {
-    /// From 1.
+    /// The line number, starting at 1.
     pub(super) line: usize,
     problem: String,
 }
@@ -59,7 +59,7 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Ja
     Ok(sections)
 }
 
-/// `key=value ...;`
+/// Parses a module's options: `key=value ...;`.
 fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError> {
     let mut options = BTreeMap::new();
     loop {

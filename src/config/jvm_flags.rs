@@ -123,13 +123,13 @@ impl Flags {
         flags
     }
 
-    /// Keys and values, in order, with their places.
+    /// The keys and values in order, each with the location where it was set.
     pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str, Location)> {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Checks that no protection is lost with a part of a script that needs a shell. `is_set` tells whether a key has
-    /// a value from any source.
+    /// Fails if a script that needs a shell may turn on one of the `PROTECTIONS`, because that flag could be missed.
+    /// Keys that are already set are exempt: `is_set` returns whether a key has a value from any source.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
             let flag = format!("-Dzookeeper.{key}=");

@@ -51,7 +51,7 @@ pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
 
 /// Keys that `load` reads. A test checks that it reads exactly these.
 pub(super) const ACTS: &[&str] = &[
-    // Apache's.
+    // Keys of Apache's server.
     "4lw.commands.whitelist",
     "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.enabled",
@@ -149,7 +149,7 @@ pub(super) const ACTS: &[&str] = &[
     "znode.container.checkIntervalMs",
     "znode.container.maxNeverUsedIntervalMs",
     "znode.container.maxPerMinute",
-    // Ours.
+    // Keys specific to this server.
     "zoo.log.core",
     "zoo.quorum.acceptUnknown",
     "zoo.replica.core",
@@ -159,8 +159,8 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.spin",
 ];
 
-/// Ignored security keys. If ignoring a key would admit unchecked clients, the key takes effect or is an error instead
-/// (see `load`).
+/// Security keys that are ignored. A key is not listed here if ignoring it would admit unchecked clients. Such a key
+/// either takes effect or is an error (see `load`).
 const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "audit.enable", "fips-mode"];
 
 const NOT_BUILT: &[&str] = &[

@@ -46,7 +46,7 @@ pub struct Listen {
     pub port: u16,
 }
 
-/// `host:port`, `*` for all interfaces.
+/// Formats as `host:port`, where the host `*` means all interfaces.
 impl fmt::Display for Listen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host {
@@ -56,7 +56,7 @@ impl fmt::Display for Listen {
     }
 }
 
-/// `clientPort` and `clientPortAddress`, and the pair for TLS.
+/// Reads `clientPort` and `clientPortAddress`, and their TLS counterparts.
 pub(super) fn read(settings: &mut Settings) -> Result<(Option<Listen>, Option<Listen>), ConfigError> {
     let pair = |settings: &mut Settings, port: &'static str, address: &'static str| {
         let number = settings.int(port, "use a TCP port, e.g. 2181")?;
@@ -89,7 +89,8 @@ pub(super) fn read(settings: &mut Settings) -> Result<(Option<Listen>, Option<Li
     Ok((plain, pair(settings, "secureClientPort", "secureClientPortAddress")?))
 }
 
-/// The client address of this server's own line, which must not contradict the one of zoo.cfg.
+/// Returns the client address from this server's own `server.N` line. It must not contradict the client address in
+/// zoo.cfg.
 pub(super) fn client_address(
     own: &HostPort,
     from_static: Option<Listen>,

@@ -1,5 +1,6 @@
-//! Finds the members at startup: in zoo.cfg, in the dynamic file that it names, or in files that a reconfiguration left in `dataDir` (see
-//! [`dynamic`]). The newest committed configuration is used, and a newer proposed one if there is one.
+//! Finds the members at startup: in zoo.cfg, in the dynamic file that it names, or in files that a reconfiguration left
+//! in `dataDir` (see [`dynamic`]). The server uses the newest committed configuration. It also loads a newer proposed
+//! configuration, if there is one.
 
 use std::path::{Path, PathBuf};
 
@@ -84,13 +85,13 @@ impl MemberLines {
         dynamic::is_foreign(file, ServerId(my_id), now)
     }
 
-    /// The newer configuration that is proposed.
+    /// The proposed configuration, if there is one that is newer than the committed one.
     pub(super) fn last_seen(&self, multi_address: bool) -> Result<Option<Membership>, ConfigError> {
         if self.proposed.is_empty() { Ok(None) } else { ensemble::parse(&self.proposed, multi_address).map(Some) }
     }
 
-    /// This server's own line. While the server joins, only the proposed configuration has it. Before that, and after a removal, it is in a
-    /// comment.
+    /// This server's own `server.N` line. While the server joins, only the proposed configuration has the line. Before
+    /// the server joins and after its removal, the line is in a comment of the dynamic file.
     pub(super) fn own(&self, my_id: i64, multi_address: bool) -> Result<Option<Own>, ConfigError> {
         let key = format!("server.{my_id}");
         let find = |lines: &[MemberLine]| lines.iter().find(|line| line.key == key).cloned();
@@ -111,8 +112,8 @@ impl MemberLines {
         self.is_in_data_dir
     }
 
-    /// Where reconfigurations save the members. Not in zoo.cfg if the command line names members: they would contradict it at the next
-    /// start.
+    /// Where reconfigurations save the members. If the command line lists members, zoo.cfg is not used, because the two
+    /// would contradict each other at the next start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),
@@ -124,7 +125,8 @@ impl MemberLines {
     }
 }
 
-/// The lines that describe the ensemble: the file's own, or those of its `dynamicConfigFile`, and which file that is.
+/// Returns the membership lines from zoo.cfg or from its `dynamicConfigFile`. In the second case, also returns the path
+/// of that file.
 fn of_zoo_cfg(
     settings: &mut Settings,
     lines: Vec<MemberLine>,
@@ -177,7 +179,8 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     Ok(lines)
 }
 
-/// The newest dynamic file in `dataDir`, if it is newer than zoo.cfg, which has `version`. Adds a notice for each ignored file.
+/// Returns the newest dynamic file in `dataDir`, if it is newer than `version`, the version of zoo.cfg. Adds a notice
+/// for each ignored file.
 fn saved_in_data_dir(
     settings: &mut Settings,
     in_data_dir: &Path,
@@ -209,9 +212,9 @@ fn saved_in_data_dir(
     None
 }
 
-/// The newest proposed configuration, if it is newer than the committed one. If the committed one has no version, a proposal whose version
-/// is the start of an epoch does not count, as it changes no members. Apache's servers before ZOOKEEPER-3829 leave such files behind,
-/// whatever `reconfigEnabled` says.
+/// The newest proposed configuration, if it is newer than the committed one. If the committed one has no version, a
+/// proposal whose version is the start of an epoch is ignored, because it changes no members. Apache's servers before
+/// ZOOKEEPER-3829 leave such files behind, regardless of `reconfigEnabled`.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

@@ -4,7 +4,7 @@
 
 use super::error::Location;
 
-/// Why a key is mentioned, the most serious first.
+/// The reason for a notice. The variants are ordered from most to least serious.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NoticeKind {
     /// The key requests protection (encryption, authentication, auditing) that this server does not provide.
@@ -19,7 +19,7 @@ pub enum NoticeKind {
     EnsembleOnly,
     /// The key tunes a component that only Apache's server has.
     NoSuchPart,
-    /// Neither server knows it: perhaps a misspelling.
+    /// Neither this server nor Apache's knows the key. It may be misspelled.
     Unknown,
 }
 
@@ -68,13 +68,13 @@ impl Notices {
         lines
     }
 
-    /// Keys that neither server knows.
+    /// Keys that neither this server nor Apache's knows.
     pub fn unknown_keys(&self) -> Vec<&str> {
         let unknown = self.0.iter().filter(|notice| notice.kind == NoticeKind::Unknown);
         unknown.map(|notice| notice.key.as_str()).collect()
     }
 
-    /// Whether one of them is about missing protection.
+    /// Whether any notice is about missing protection.
     pub fn is_unprotected(&self) -> bool {
         self.0.iter().any(|notice| notice.kind == NoticeKind::Unprotected)
     }

@@ -17,9 +17,9 @@ pub struct Entry {
     pub key: String,
     /// The value, unescaped, including trailing whitespace.
     pub value: String,
-    /// The natural line on which it begins, from 1.
+    /// The natural line on which the entry begins, counted from 1.
     pub line: usize,
-    /// The natural line on which it ends.
+    /// The natural line on which the entry ends.
     pub last_line: usize,
 }
 
@@ -58,7 +58,8 @@ struct LogicalLines<'a> {
 }
 
 impl<'a> LogicalLines<'a> {
-    /// The next line that is neither blank nor a comment, its continuations joined, and the line where it begins.
+    /// Returns the next line that is neither blank nor a comment, with its continuation lines joined. Also returns the
+    /// number of the line where it begins.
     fn next_line(&mut self) -> Option<(Vec<u8>, usize)> {
         let mut text = Vec::new();
         let mut begin = self.line;
@@ -86,7 +87,8 @@ impl<'a> LogicalLines<'a> {
         }
     }
 
-    /// The bytes up to the next `\n`, `\r` or `\r\n`, and whether there was one. Nothing at the end of the file.
+    /// Returns the bytes up to the next `\n`, `\r` or `\r\n`, and whether a line ending was found. Returns `None` at
+    /// the end of the file.
     fn natural_line(&mut self) -> Option<(&'a [u8], bool)> {
         if self.position == self.bytes.len() {
             return None;
@@ -129,8 +131,8 @@ fn split(text: &[u8]) -> (&[u8], &[u8]) {
     (key, value)
 }
 
-/// ISO-8859-1 with escapes into text. `None` for a malformed `\u`. Escaped surrogates pair up as in Java; a lone one, which
-/// no Rust string can hold, becomes the replacement character.
+/// Decodes ISO-8859-1 bytes and their escapes. Returns `None` for a malformed `\u`. Escaped surrogates pair up as in
+/// Java. A lone surrogate becomes the replacement character, because a Rust string cannot hold it.
 fn unescape(text: &[u8]) -> Option<String> {
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut bytes = text.iter();

@@ -1,4 +1,4 @@
-//! The settings of an ensemble member, and the decision whether the server is one or runs standalone.
+//! The settings of an ensemble member, and the decision whether the server runs as a member or standalone.
 
 use std::path::Path;
 
@@ -17,7 +17,8 @@ pub struct QuorumConfig {
     pub ensemble: Membership,
     /// A newer configuration that was proposed but not committed when the server stopped (`zoo.cfg.dynamic.next`).
     pub last_seen: Option<Membership>,
-    /// This server's own line, which `ensemble` lacks before the server joins and after its removal.
+    /// This server's own `server.N` line. It is not in `ensemble` before the server joins or after the server is
+    /// removed.
     pub own: Member,
     /// `standaloneEnabled`: a single voter runs standalone.
     pub standalone_enabled: bool,
@@ -72,7 +73,7 @@ pub struct QuorumTuning {
     pub notification_min_ms: u32,
     /// `fastleader.maxNotificationInterval`, milliseconds.
     pub notification_max_ms: u32,
-    /// `leader.maxTimeToWaitForEpoch`, milliseconds; `None` is no limit of its own.
+    /// `leader.maxTimeToWaitForEpoch`, milliseconds. `None` means that there is no separate limit.
     pub epoch_wait_max_ms: Option<u32>,
     /// `leaderServes`: clients may connect to the leader.
     pub leader_serves: bool,
@@ -185,7 +186,7 @@ impl QuorumKeys {
         })
     }
 
-    /// Checks that the keys allow this server to run in an ensemble. Returns its id and its line.
+    /// Checks that the keys allow this server to run in an ensemble. Returns the server's id and its `server.N` line.
     fn check_member(
         &self,
         settings: &mut Settings,
@@ -234,7 +235,7 @@ impl QuorumKeys {
     }
 }
 
-/// The part that this server plays.
+/// Whether this server runs standalone or as an ensemble member.
 pub(super) struct Participation {
     /// `None` if the server runs standalone.
     pub(super) quorum: Option<QuorumConfig>,
@@ -263,8 +264,8 @@ pub(super) fn read(
         );
     }
     let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
-    // A server that joins the only participant, or was removed, has a copy of the ensemble's data. Running standalone
-    // would let clients change that copy.
+    // A server that is joining a one-participant ensemble, or was removed from it, has a copy of the ensemble's data.
+    // Running standalone would let clients change that copy.
     let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
     let is_alone = participants == 0 || (participants == 1 && keys.standalone_enabled && !is_other);
     if is_alone && observers > 0 {

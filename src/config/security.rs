@@ -129,7 +129,7 @@ fn providers(settings: &mut Settings) -> Vec<Provider> {
     found
 }
 
-/// The users of the digest module of the server's section.
+/// Reads the SASL users from the digest login module in the server's JAAS section.
 fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
     let section = settings.text("sasl.serverconfig");
     let super_password = settings.text("SASLAuthenticationProvider.superPassword").map(|setting| Secret(setting.value));
@@ -141,7 +141,7 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
         return Ok(None);
     };
     let name = section.as_ref().map_or(SECTION_DEFAULT, |section| &section.value);
-    // Java accepts a URL, and a second = that means "only this file".
+    // Java also accepts a URL, and a leading `=` that means "only this file".
     let path = file.value.trim_start_matches('=');
     let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));
     let bytes = fs::read(&path).map_err(|error| {
@@ -330,7 +330,7 @@ fn client_auth(settings: &mut Settings) -> Result<ClientAuth, ConfigError> {
     }
 }
 
-/// `ssl.enabledProtocols`; without it those up to `ssl.protocol`.
+/// The TLS versions in `ssl.enabledProtocols`. If that key is not set, all supported versions up to `ssl.protocol`.
 pub(super) fn protocols(settings: &mut Settings) -> Result<Vec<Protocol>, ConfigError> {
     let one = settings.text("ssl.protocol");
     let Some(setting) = settings.text("ssl.enabledProtocols").or_else(|| one.filter(|one| one.value == "TLSv1.2"))

@@ -14,7 +14,7 @@ pub struct SessionConfig {
     pub timeout_max_ms: u32,
     /// `readonlymode.enabled`: also allows the four-letter command `isro`.
     pub read_only_mode: bool,
-    /// Whether sessions may have passwords that no client can derive. Not with `zoo.sessionPasswords=apache`.
+    /// Whether sessions may have passwords that no client can derive. False with `zoo.sessionPasswords=apache`.
     pub secret_passwords: bool,
 }
 

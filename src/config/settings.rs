@@ -62,7 +62,7 @@ impl Settings {
         self.by_key.get(key).cloned()
     }
 
-    /// A whole number, strictly (`Integer.parseInt`).
+    /// Parses an integer strictly (`Integer.parseInt`).
     pub(super) fn int(&mut self, key: &'static str, advice: &str) -> Result<Option<i32>, ConfigError> {
         let Some(setting) = self.text(key) else { return Ok(None) };
         match setting.value.parse() {
@@ -71,7 +71,7 @@ impl Settings {
         }
     }
 
-    /// `true` or `false`, strictly (`QuorumPeerConfig.parseBoolean`).
+    /// Parses `true` or `false` strictly (`QuorumPeerConfig.parseBoolean`).
     pub(super) fn boolean(&mut self, key: &'static str, default: bool) -> Result<bool, ConfigError> {
         match self.text(key) {
             None => Ok(default),
@@ -132,7 +132,7 @@ impl Settings {
         for (key, setting) in self.iter() {
             let kind = match keys::effect(key) {
                 Effect::Acts => continue,
-                // Java's syntax allows an empty key, and a notice would have nothing to show.
+                // Java's syntax allows an empty key. Skip it, because the notice would have no key to show.
                 Effect::None(_) if key.is_empty() => continue,
                 Effect::NoneUnlessFalse(_) if setting.value.eq_ignore_ascii_case("false") => continue,
                 Effect::None(kind) | Effect::NoneUnlessFalse(kind) => kind,
@@ -157,7 +157,7 @@ impl Settings {
         }
     }
 
-    /// An unknown key that may have been meant as `wanted`, which is not set.
+    /// Finds an unknown key that may be a misspelling of the missing key `wanted`.
     fn misspelling_of(&self, wanted: &str) -> Option<&Setting> {
         let is_meant = |key: &str| {
             keys::effect(key) == Effect::None(NoticeKind::Unknown) && spelling::nearest(key).as_deref() == Some(wanted)
@@ -177,7 +177,8 @@ fn java_trim(text: &str) -> &str {
     text.trim_matches(|letter| letter <= ' ')
 }
 
-/// `Long.decode` of Java: a sign, then `0x`, `0X` or `#` for hexadecimal, `0` for octal.
+/// Parses like Java's `Long.decode`: an optional sign, then the prefix `0x`, `0X` or `#` for hexadecimal, or `0` for
+/// octal.
 fn decode(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),

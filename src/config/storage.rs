@@ -9,9 +9,10 @@ use super::settings::{Setting, Settings, parse_interval};
 /// Where and how data is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageConfig {
-    /// `dataDir`, absolute: `myid`, and snapshots in the folder [`FOLDER`](super::FOLDER).
+    /// `dataDir`, as an absolute path. It holds `myid`, and the snapshots in the folder [`FOLDER`](super::FOLDER).
     pub data_dir: PathBuf,
-    /// `dataLogDir`, absolute, by default `dataDir`: the log in the folder [`FOLDER`](super::FOLDER).
+    /// `dataLogDir`, as an absolute path; by default `dataDir`. It holds the log in the folder
+    /// [`FOLDER`](super::FOLDER).
     pub data_log_dir: PathBuf,
     /// `datadir.autocreate`: missing folders are created.
     pub autocreate: bool,
@@ -21,9 +22,9 @@ pub struct StorageConfig {
     pub sync_warning_ms: u64,
     /// `snapCount`: transactions between snapshots.
     pub snap_count: u32,
-    /// `snapSizeLimitInKb`, in bytes: log between snapshots; `None` is no limit.
+    /// `snapSizeLimitInKb`, in bytes: the amount of log written between snapshots. `None` means no limit.
     pub snap_log_bytes: Option<u64>,
-    /// `preAllocSize`, in bytes, but not more than `txnLogSizeLimitInKb`: size of a log segment.
+    /// The size of a log segment in bytes: `preAllocSize`, capped at `txnLogSizeLimitInKb`.
     pub segment_bytes: u64,
     /// `snapshot.trust.empty`: an Apache log without a snapshot is accepted as the complete history.
     pub trusts_empty_snapshot: bool,

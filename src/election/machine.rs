@@ -135,7 +135,7 @@ pub struct Election {
     last_seen: Option<Arc<Membership>>,
     /// The voters of both (`getCurrentAndNextConfigVoters`).
     voters: BTreeSet<ServerId>,
-    /// `None` before the first start, and while it abstains.
+    /// `None` before the first start, and while this server abstains.
     state: Option<ServerState>,
     /// The logical clock.
     round: i64,
@@ -163,8 +163,9 @@ pub struct Election {
     /// Peers that were sent the proposal again. Each gets one reminder, or two servers with different configurations
     /// would remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// The older rounds for which servers were sent the proposal, once each. A server that does not know this one as a voter keeps its
-    /// round and answers, so the two would answer each other forever.
+    /// The servers in an older round that were sent the proposal, with that round. Each gets it once per round. A
+    /// server that does not know this one as a voter keeps its round and answers, so the two would otherwise answer
+    /// each other forever.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -172,7 +173,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// A server that has not begun to look yet.
+    /// Creates the state of a server that has not started an election yet.
     pub fn new(options: Options) -> Self {
         let nobody = Vote {
             leader: NOBODY,
@@ -281,7 +282,7 @@ impl Election {
         self.told.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
-            // It may name a better candidate after all.
+            // The peer may still propose a better candidate.
             self.evaluate(now);
         }
     }
@@ -344,7 +345,7 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // This candidate is a voter only in the proposed configuration, so voters that do not know it never support it.
+                // The candidate is a voter only in the proposed configuration, so voters without it refuse support.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -439,7 +440,8 @@ impl Election {
         self.membership.members.get(&self.options.my_id).map_or(self.options.peer_type, |member| member.peer_type)
     }
 
-    /// The vote for itself; an observer's is worse than every other (`getInitId`, `getInitLastLoggedZxid`, `getPeerEpoch`).
+    /// This server's vote for itself. An observer's vote ranks below all others (`getInitId`, `getInitLastLoggedZxid`,
+    /// `getPeerEpoch`).
     fn initial(&self) -> Vote {
         let is_participant = self.peer_type() == PeerType::Participant;
         if let Some(pledge) = self.pledge {
@@ -530,9 +532,10 @@ impl Election {
         }
     }
 
-    /// An observer of the committed configuration has found its leader when that server votes for itself, and may send nothing else. If the
-    /// proposed configuration makes it a voter, this counts as a vote. Otherwise the two wait for each other forever (seed 947 of the
-    /// simulator). A voter that joins as an observer does not count.
+    /// Counts the vote of an observer that the proposed configuration makes a voter. The observer stops looking as soon
+    /// as a server votes for itself, and may send nothing more. If its notification did not count, the two servers
+    /// would wait for each other forever (seed 947 of the simulator). A voter of the committed configuration that joins
+    /// as an observer does not count.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if !self.membership.is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
             self.votes.insert(from, vote);
@@ -540,8 +543,9 @@ impl Election {
         }
     }
 
-    /// Joins the later round of a voter without a candidate. A joining server may not vote for itself before its configuration is
-    /// committed, and may need this server's vote to find a candidate. Otherwise each waits forever for the other to change its round.
+    /// Joins the later round of a voter that has no candidate. A joining server may not vote for itself before its
+    /// configuration is committed, so it may need this server's vote to find a candidate. If this server stayed in its
+    /// round, each would wait forever for the other to switch.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -594,12 +598,13 @@ impl Election {
         has_none || candidate.is_better_than(proposal, &self.membership)
     }
 
-    /// The candidate of `vote`, or this server if only the proposed configuration gives it a vote and its history is longer.
+    /// Returns the candidate of `vote`. Returns this server instead if it is a voter only in the proposed configuration
+    /// and has a longer history.
     ///
     /// Such a server begins without a candidate, as in Apache's `getInitId`. But the leader that proposed the
-    /// configuration may have lost the record that this server has logged. Then no other candidate can win an epoch
-    /// that needs this server. So it stands as a candidate, but only in every second round: voters that do not know the
-    /// proposed configuration reject it.
+    /// configuration may have lost the record that this server has logged. Then no other candidate can establish an
+    /// epoch whose quorum needs this server. So this server stands as a candidate. It does so only in every second
+    /// round, because voters that do not know the proposed configuration reject it.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
@@ -628,7 +633,7 @@ impl Election {
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
-            // Without its version, as in Apache's table: within one round the leader's id is enough.
+            // Store the vote without its version, as Apache does. Within one round, the leader's id is enough.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
             if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
@@ -636,7 +641,7 @@ impl Election {
                 return;
             }
         }
-        // Votes of this round too, so that late and early followers of one leader are counted together (ZOOKEEPER-1732).
+        // Store this round's votes too, so that a leader's early and late followers count together (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
         if self.is_following(&supporters) && self.leads_itself(&self.established, &vote) {
@@ -677,7 +682,8 @@ impl Election {
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
     }
 
-    /// See [`Outcome::reported_epoch`]. The lowest counts: one server alone must not make the others believe in a late epoch.
+    /// See [`Outcome::reported_epoch`]. Uses the lowest reported epoch, so that a single server cannot make the others
+    /// accept a high one.
     fn reported_epoch(&self, supporters: &BTreeSet<ServerId>) -> Epoch {
         let vote_of = |id: &ServerId| self.established.get(id).or_else(|| self.votes.get(id));
         let votes =

@@ -17,7 +17,7 @@ pub struct Vote {
     pub election_epoch: i64,
     /// The voter's state.
     pub state: ServerState,
-    /// The version of the notification that brought it, 0 for votes of our own.
+    /// The format version of the notification that carried the vote, or 0 for this server's own votes.
     pub version: i32,
 }
 
@@ -39,7 +39,8 @@ impl Vote {
         (self.peer_epoch, self.zxid, self.leader)
     }
 
-    /// Whether its candidate is better than `other`'s. A server of weight 0 never is (`totalOrderPredicate`).
+    /// Whether this vote's candidate is better than `other`'s. A server with weight 0 is never better
+    /// (`totalOrderPredicate`).
     pub(super) fn is_better_than(&self, other: &Self, membership: &Membership) -> bool {
         membership.weight(self.leader) != 0 && self.rank() > other.rank()
     }
@@ -70,7 +71,7 @@ mod tests {
         Vote { leader: ServerId(leader), zxid: Zxid(zxid), peer_epoch, election_epoch: 1, state, version: 2 }
     }
 
-    /// ZOOKEEPER-1082: the epoch of a history counts before its length.
+    /// ZOOKEEPER-1082: a history's epoch takes precedence over its length.
     #[test]
     fn better_is_epoch_then_zxid_then_id_1082() {
         let members = Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap();
@@ -88,7 +89,7 @@ mod tests {
         let members = Membership::parse_text(text).unwrap();
         assert!(!vote(3, 9, 9).is_better_than(&vote(1, 1, 1), &members));
         assert!(vote(1, 1, 1).is_better_than(&vote(3, 1, 0), &members));
-        // Nor is one that no group names.
+        // A server that is in no group is never the better candidate either.
         assert!(!vote(4, 9, 9).is_better_than(&vote(1, 1, 1), &members));
     }
 

@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn quantiles_of_many_values_are_within_a_hundredth() {
         let mut histogram = Histogram::default();
-        // Over five orders of magnitude: each value is its own rank, so the quantile is known.
+        // The values span five orders of magnitude. Each value equals its rank, so the exact quantiles are known.
         for us in 1..=1_000_000 {
             histogram.record_us(us, 1);
         }

@@ -11,7 +11,7 @@
 //!
 //!  write   ├─ decode ─┤─ queue ─┤─ log_write ─┤─ sync ─┤─ publish ─┤─ answer ─┤        one server
 //!  write   ├─ decode ─┤─ queue ─┤─────── quorum ───────┤─ publish ─┤─ answer ─┤        a member of an ensemble
-//!                               ├─ log_write ─┤─ sync ─┤ beside it
+//!                               ├─ log_write ─┤─ sync ─┤ in parallel
 //! ```
 //!
 //! | stage | from | to | counted |

@@ -66,16 +66,16 @@ named! {
     Milestone {
         /// A follower has received the proposal.
         Proposed = "proposal_latency",
-        /// The log of this leader or follower has it.
+        /// This leader or follower has written the transaction to its log.
         Acknowledged = "proposal_ack_creation_latency",
-        /// The leader knows that a quorum has it.
+        /// The leader knows that a quorum has acknowledged the transaction.
         Committed = "quorum_ack_latency",
-        /// A follower or an observer knows that a quorum has it.
+        /// A follower or an observer has learned that the transaction is committed.
         CommitHeard = "commit_propagation_latency",
-        /// It is being published to readers.
+        /// The transaction is being published to readers.
         Applied = "propagation_latency",
     }
-    /// The milestones' latencies as a server saw them.
+    /// Latencies by milestone, as measured on one server.
     Milestones
 }
 

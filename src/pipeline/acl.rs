@@ -34,7 +34,7 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
 /// Check results are cached for clients with more identities than this.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// Identities of at most this total size are stored again for each `auth` entry, as Apache stores them.
+/// If a client's identities are at most this large in total, each `auth` entry stores a copy of them, as in Apache.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// The result of a check. It keeps the ACL alive so that no other ACL can reuse its address.
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn what_auth_stands_for_is_measured_before_it_is_built() {
-        // 20,000 entries for an identity of 1,000 bytes: 20 MB.
+        // 20,000 entries for an identity of 1,000 bytes would expand to 20 MB.
         let identities = [Id::new("digest", format!("{}:h", "u".repeat(980)))];
         let entries: Vec<Acl<'_>> =
             (1..20_000).map(|perms| Acl { perms: Perms(perms), id: Id::new("auth", "") }).collect();

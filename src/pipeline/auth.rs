@@ -108,7 +108,8 @@ impl EnsembleScheme {
         Self::Named(names.split(',').map(|name| name.trim().to_owned()).collect())
     }
 
-    /// Whether an `auth` request names an ensemble that this server does not belong to. An empty name fits every ensemble.
+    /// Whether an `auth` request names an ensemble that this server does not belong to. An empty name matches every
+    /// ensemble.
     pub fn is_other(&self, scheme: &str, auth: &[u8]) -> bool {
         let Self::Named(names) = self else { return false };
         scheme == "ensemble" && !auth.is_empty() && !names.contains(&*String::from_utf8_lossy(auth))

@@ -62,8 +62,8 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins the long end of its session. A client of an Apache follower can choose the cxid, but
-/// not the timeout as well.
+/// Whether this transaction begins the long end of its session. A client of an Apache follower cannot forge one,
+/// because it cannot choose both the cxid and the timeout.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

@@ -69,7 +69,8 @@ pub struct Followed<'r> {
     /// Whether the local digest matched the leader's. Also true if no digest was compared.
     pub digest_ok: bool,
     created: Option<Created>,
-    /// Whether it withdrew the key from which session passwords are derived; see [`Pipeline::owners_by_key`].
+    /// Whether the transaction withdrew the key from which session passwords are derived; see
+    /// [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
     /// The local connection of a session that ended or began its [long end](begins_end). The caller must close it after
     /// sending its pending replies.
@@ -85,7 +86,7 @@ impl Followed<'_> {
         }
     }
 
-    /// The session that it created.
+    /// The session that the transaction created, if any.
     pub const fn created(&self) -> Option<Created> {
         self.created
     }

@@ -105,7 +105,7 @@ impl Pipeline {
         (session, timeout_ms)
     }
 
-    /// Whether it is a local session of this server.
+    /// Whether `session` is a local session of this server.
     pub fn is_local(&self, session: SessionId) -> bool {
         self.local.is_live(session)
     }
@@ -201,7 +201,7 @@ impl Pipeline {
     /// On a leader: makes a local session global in a separate transaction. No client waits for it.
     ///
     /// # Panics
-    /// If it is not a local session.
+    /// If `session` is not a local session.
     pub fn upgrade(&mut self, now: WallTime, mono: Instant, session: SessionId, sink: &mut Sink<'_>) -> Done {
         let (timeout_ms, owner) = self.take_local(session);
         let header = self.next_header(now, session, 0, OpCode::CREATE_SESSION);
@@ -354,7 +354,7 @@ impl Pipeline {
 
     /// Stops awaiting a session because its transaction has arrived. Returns its local connection.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
-        // It may be local again by now, if the createSession outlived the leader that it was sent to.
+        // The session may be local again, if the leader changed before its createSession was committed.
         let local = self.local.owner(session);
         self.local.remove(session);
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)

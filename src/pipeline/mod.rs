@@ -141,10 +141,10 @@ impl Options {
     }
 }
 
-/// A write, or another request that the replica has to see.
+/// A write, or another request that the replica must process.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// The session of its connection.
+    /// The client's session.
     pub session: SessionId,
     /// The client's request id.
     pub xid: Xid,
@@ -154,7 +154,7 @@ pub struct Request<'a> {
     pub body: &'a [u8],
     /// The client's identities, in the order of [`auth::add_identity`].
     pub identities: &'a [Id<'static>],
-    /// Its connection.
+    /// The client's connection.
     pub owner: Owner,
 }
 
@@ -163,7 +163,7 @@ pub struct Request<'a> {
 pub struct Sink<'a> {
     /// One encoded [`TxnRecord`], if [`Done::logged`].
     pub log: &'a mut Vec<u8>,
-    /// The answer: one frame, or nothing.
+    /// The reply: one frame, or nothing.
     pub reply: &'a mut Vec<u8>,
     /// Changes that may trigger watches.
     pub changes: &'a mut Vec<Change>,
@@ -182,7 +182,8 @@ pub struct Done {
     /// Whether to close the connection after the reply, because the session has ended or moved, or the operation is
     /// unknown.
     pub close: bool,
-    /// The connection of the session that this request ended. It may differ from the one that sent the request, and has to be closed, too.
+    /// The connection of the session that this request ended. The caller must close it too. It may differ from the
+    /// connection that sent the request.
     pub ended: Option<Owner>,
 }
 
@@ -216,11 +217,11 @@ pub enum Reopened {
 /// How many quota violations are kept until the caller [takes](Pipeline::take_exceeded) them. Further ones are dropped.
 pub const EXCEEDED_MAX: usize = 64;
 
-/// Upper limit for the rest of a transaction's record: header and digest.
+/// Maximum bytes that a record adds to its transaction, for the header and digest.
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
-/// Most bytes of paths in a `closeSession` record. Apache's servers reject packets and log records longer than `jute.maxbuffer` plus its
-/// extra size (together 2 MiB by default), and then request them again forever.
+/// Maximum bytes of paths in a `closeSession` record. Apache's servers reject packets and log records longer than
+/// `jute.maxbuffer` plus its extra size (together 2 MiB by default), and then request them again forever.
 pub const CLOSE_PATHS_BYTES_MAX: usize = 1 << 20;
 
 /// Owns the tree and the sessions, and validates and applies writes to them.
@@ -242,7 +243,7 @@ pub struct Pipeline {
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
-    /// The last digest that was compared differed.
+    /// Whether the last digest comparison found a mismatch.
     is_mismatching: bool,
     /// See [`Pipeline::begin_fuzzy`].
     is_fuzzy: bool,
@@ -681,7 +682,7 @@ impl Pipeline {
                 SessionState { any: Ok(()), global: Err(global) }
             }
             Err(SessionError::Unknown) => {
-                // It may be a local session of the learner that the request comes from.
+                // The session may be a local session of the learner that forwarded the request.
                 let is_foreign =
                     ensemble.local_sessions && (request.session.0 >> 56) & 0xFF != ensemble.server_id.0 & 0xFF;
                 let expired = Err(ErrorCode::SESSION_EXPIRED);
@@ -696,7 +697,7 @@ impl Pipeline {
     }
 
     fn note(&mut self, exceeded: Vec<Exceeded>) {
-        // A hard quota ends the request, so it can only be the last entry.
+        // A hard quota violation aborts the request, so it can only be the last entry.
         let Some(last) = exceeded.last() else { return };
         if last.is_hard
             && let Some(count) = self.quota_errors.of_path(last.subject.as_bytes())

@@ -98,7 +98,8 @@ impl Pipeline {
         }
     }
 
-    /// The key for new sessions if none is in use. The secret stays, because clients may have passwords derived from it.
+    /// The key for new sessions if none is in use. It reuses the previous secret, because clients may have passwords
+    /// derived from that secret.
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
@@ -111,7 +112,8 @@ impl Pipeline {
         Some(SessionKey { secret, generation, stage: KeyStage::InUse })
     }
 
-    /// On a standalone server, before a session is created: activates a key if none is active. The transaction has to carry it.
+    /// On a standalone server, before a session is created: activates a key if none is active. The createSession
+    /// transaction must carry the returned key.
     pub(super) fn take_first_key(&mut self) -> Option<SessionKey> {
         if self.ensemble.is_some() || self.key_use() != KeyUse::Unused {
             return None;
@@ -121,7 +123,7 @@ impl Pipeline {
         Some(key)
     }
 
-    /// On a leader: activates a key, or repeats which one is active. All members have to be able to use it.
+    /// On a leader: activates a key, or announces the active key again. All members must support keys.
     pub fn bring_key_into_use(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         let in_use = self.tree.view().session_key().filter(|key| key.stage == KeyStage::InUse);
         match in_use.or_else(|| self.next_key()) {
@@ -152,8 +154,8 @@ impl Pipeline {
         done
     }
 
-    /// The connections whose clients received passwords derived from the key, if it has just been withdrawn. Local sessions are not
-    /// among them: they exist only here.
+    /// The connections whose clients received passwords derived from the key that was just withdrawn. Local sessions
+    /// are excluded, because they exist only on this server.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

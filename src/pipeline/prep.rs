@@ -36,7 +36,7 @@ pub(super) struct SessionState {
 }
 
 impl SessionState {
-    /// The same for all writes.
+    /// A state with the same result for both checks.
     pub(super) const fn of(any: Result<(), ErrorCode>) -> Self {
         Self { any, global: any }
     }
@@ -389,7 +389,7 @@ impl<'p> Prep<'p> {
     }
 }
 
-/// The name of a sequential znode. Java counts the sign among the ten digits, and so does Rust.
+/// The name of a sequential znode. In both Java and Rust, the width of ten characters includes the sign.
 pub(super) fn sequential(path: &str, number: i32) -> String {
     format!("{path}{number:010}")
 }
@@ -418,7 +418,7 @@ pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Opt
             MultiOp::Create(op, request) => {
                 let mode = request.mode();
                 if *op == OpCode::CREATE_TTL {
-                    // With invalid flags it becomes a create, which then rejects the flags.
+                    // An operation with invalid flags becomes a plain create, which then rejects the flags.
                     match mode {
                         Some(CreateMode::Ttl(_) | CreateMode::SequentialTtl(_)) => {}
                         Some(CreateMode::Container) => (*op, request.ttl_ms) = (OpCode::CREATE_CONTAINER, -1),

@@ -75,7 +75,7 @@ pub const fn is_long(op: OpCode) -> bool {
 /// Answers a request for which [`is_read`] is true, and returns the reply's error code.
 ///
 /// # Panics
-/// If it is not a read.
+/// If the request is not a read.
 #[expect(clippy::too_many_arguments, reason = "the arguments are unrelated, and callers hold them separately")]
 pub fn answer(
     view: &View,
@@ -312,7 +312,7 @@ impl<'a> Answer<'a> {
     /// Restores the watches of a reconnecting client. A watch whose event the client missed fires immediately instead.
     ///
     /// A rejected one-shot watch ([`Answer::watch`]) also fires. The client then reads again, and that request fails.
-    /// An event does not end a persistent watch, so for those the reply carries the error.
+    /// An event does not end a persistent watch, so a rejected persistent watch is reported as an error in the reply.
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let request = SetWatchesRequest::decode(op, body)?;
         let seen = request.relative_zxid;

@@ -131,7 +131,7 @@ mod tests {
     fn an_observer_in_a_group_weighs_and_never_acknowledges() {
         let (quorums, mut voters) = hierarchy(&[&[1, 2, 3]], &[(3, 2)]);
         voters.remove(&ServerId(3));
-        // Group weight 4: more than 2 is needed, and the voters have just 2.
+        // The group's weight is 4, so a quorum needs more than 2. The voters have only 2.
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 3])));
     }
 

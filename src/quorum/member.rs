@@ -72,8 +72,8 @@ impl fmt::Display for HostPort {
 }
 
 impl HostPort {
-    /// Normalizes an IPv6 address to Java's form, which members use to exchange configurations. With a different
-    /// spelling in its own file, a server would conclude that the leader has moved.
+    /// Normalizes an IPv6 address to Java's form, which members use to exchange configurations. Otherwise a server
+    /// whose own file spells the address differently would conclude that the leader has moved.
     fn of_member(host: &str, port: u16) -> Self {
         let written = Self { host: host.to_owned(), port };
         Self { host: written.java_host(), port }
@@ -95,7 +95,7 @@ impl HostPort {
         }
     }
 
-    /// As Apache writes it into texts and handshakes (`NetUtils.formatInetAddr`).
+    /// The address as Apache writes it in configurations and handshakes (`NetUtils.formatInetAddr`).
     pub fn java_text(&self) -> String {
         Self { host: self.java_host(), port: self.port }.to_string()
     }

@@ -87,9 +87,9 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a reconfiguration created this version. The first leader assigns the start of its epoch as the version
-    /// of a hand-written configuration (ZOOKEEPER-1783), which changes no member. Older Apache leaders do so even if
-    /// `reconfigEnabled` is false.
+    /// Whether a reconfiguration created this version. The first leader gives a hand-written configuration the first
+    /// zxid of its epoch as the version (ZOOKEEPER-1783). That is not a reconfiguration, because no member changes.
+    /// Older Apache leaders do this even if `reconfigEnabled` is false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }
@@ -219,8 +219,8 @@ fn number(text: &str) -> Result<i64, QuorumError> {
 mod tests {
     use super::*;
 
-    /// Lines as they were given to Apache's `QuorumMaj` and `QuorumHierarchical` (zookeeper.jar 3.8.0, Java 17), and their
-    /// `toString`.
+    /// Configuration lines passed to Apache's `QuorumMaj` and `QuorumHierarchical` (zookeeper.jar 3.8.0, Java 17), each
+    /// with the resulting `toString` output.
     const JAVA: &[(&str, &str)] = &[
         (
             "server.1=127.0.0.1:2888:3888\nserver.2=127.0.0.1:2889:3889\nserver.3=127.0.0.1:2890:3890:observer",
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn a_secure_client_address_is_kept() {
-        // The form of 3.9's QuorumServer.toString; 3.8 does not know it.
+        // This is the format of `QuorumServer.toString` in 3.9. Version 3.8 does not support it.
         let lines = "server.1=a:1:2;;2281\nserver.2=b:1:2;2181;h:2281";
         let text =
             "server.1=a:1:2:participant;;0.0.0.0:2281\nserver.2=b:1:2:participant;0.0.0.0:2181;h:2281\nversion=0";

@@ -18,7 +18,7 @@ use super::connection_id::ConnectionId;
 
 /// A durable batch, shared by all shards.
 pub struct Published {
-    /// In order; a shard takes them one at a time.
+    /// The segments, in order. A shard processes them one at a time.
     pub segments: Vec<Segment>,
     /// When the batch was released to clients.
     pub decided: Instant,

@@ -43,7 +43,7 @@ pub struct Now {
     pub wall: WallTime,
 }
 
-/// One attempt of this server to reach its leader. Numbers are never used again.
+/// Identifies one attempt to connect to the leader. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DialId(pub u32);
 
@@ -148,9 +148,9 @@ pub enum Action {
         /// is not active yet.
         configuration: Option<Arc<Membership>>,
     },
-    /// Send a learner the log's records after `after` up to `through`, in order with everything else on this link, each as
-    /// [`put_committed`](crate::wire::quorum::put_committed) writes it. They are durable. If they cannot be read, close the connection and
-    /// report [`Event::LinkClosed`].
+    /// Send a learner the log records in the range (`after`, `through`], in order with everything else on this link.
+    /// Encode each with [`put_committed`](crate::wire::quorum::put_committed). The records are durable. If they cannot
+    /// be read, close the connection and report [`Event::LinkClosed`].
     LogToLink {
         /// The receiver.
         link: LinkId,
@@ -159,11 +159,12 @@ pub enum Action {
         /// The last record to send.
         through: Zxid,
     },
-    /// Report [`Event::LinkSent`] when the kernel has taken everything that was sent to this learner before.
+    /// Report [`Event::LinkSent`] when the kernel has accepted all data queued for this learner so far.
     TellWhenSent(LinkId),
     /// Close a learner's connection after sending its queued data.
     CloseLink(LinkId),
-    /// Look up the addresses that the configuration names for this server. [`Event::MemberAddresses`] answers soon, even without a name server.
+    /// Resolve this server's configured addresses. Answer promptly with [`Event::MemberAddresses`], even if DNS is
+    /// unavailable.
     LookUpMember(ServerId),
     /// Connect to the leader, retrying as configured. Answer with [`Event::LeaderConnected`] or [`Event::LeaderLost`].
     Dial(DialId, ServerId),

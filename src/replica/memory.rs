@@ -35,7 +35,7 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Bytes that are free for new data, if the tree holds `data` now.
+    /// The bytes available for new data, given that the tree currently holds `data` bytes.
     fn free(&mut self, used: u64, most: u64, data: u64) -> u64 {
         self.peak = (self.peak.0.max(used), self.peak.1.max(data));
         let (peak_used, peak_data) = self.peak;

@@ -110,7 +110,7 @@ pub struct Write {
 
 #[cfg(test)]
 impl Write {
-    /// The only request of its batch, by a client without identities.
+    /// Builds a write from a client without identities, as the only request of its batch.
     pub(super) fn alone(connection: ConnectionId, session: SessionId, xid: i32, op: OpCode, body: &[u8]) -> Self {
         Self {
             connection,
@@ -264,7 +264,8 @@ pub struct QueueReport {
     pub snapshots: Tally,
 }
 
-/// Running totals. The caller has the clock, and compares them to find out what a turn's time was spent on.
+/// Running totals. The replica has no clock, so the caller compares these totals to find out what a turn spent its time
+/// on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorkDone {
     /// [`ReplicaReport::txn_count`].

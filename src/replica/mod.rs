@@ -27,8 +27,8 @@
 //! | `primary` | Turns requests into transactions. A standalone server and a leader share this code. |
 //! | `core` | What every server has: pipeline, open batch, commit queue, log space and snapshots. |
 //!
-//! Each module uses only those further down, and `standalone` and `member` do not know each other. State has private
-//! fields, which only the file that defines them touches.
+//! Each module uses only those listed below it, except that `standalone` and `member` are independent of each other.
+//! State is kept in private fields, which only the defining file accesses.
 
 pub mod batch;
 mod connection_id;

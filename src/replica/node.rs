@@ -222,12 +222,12 @@ impl Replica {
         self.member().map_or(LearnerRank::Stranger, |member| member.learner_rank(link))
     }
 
-    /// Whether this member has no vote until it has a leader's history.
+    /// Whether this member may not vote until it has received a leader's history.
     pub fn is_in_doubt(&self) -> bool {
         self.member().is_some_and(|member| member.is_in_doubt(&self.core))
     }
 
-    /// Whether this member keeps out of its ensemble because the leader's state does not contain its data.
+    /// Whether this member refuses to join its ensemble because the leader's state lacks the member's data.
     pub fn has_refused(&self) -> bool {
         self.member().is_some_and(Member::has_refused)
     }

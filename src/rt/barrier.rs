@@ -5,7 +5,7 @@
 //! milliseconds for the host to schedule the other processor. A single write involves three such sleeps.
 //!
 //! The barrier protects cross-thread wake-ups through glommio's wakers, channels and blocking calls. This crate uses
-//! none of them: other threads ring the executor's bell (`bell.rs`), which has its own memory ordering. glommio has no
+//! none of them: other threads wake the executor through `bell.rs`, which has its own memory ordering. glommio has no
 //! option to disable the barrier, so a seccomp filter makes this one command succeed without effect. All other system
 //! calls are unaffected.
 //!
@@ -62,7 +62,7 @@ pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno:
     program.push(instruction(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ERRNO | errno as u32));
     program.push(instruction(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW));
     let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
-    // SAFETY: the calls take numbers and a program that lives as long as they run and is only read.
+    // SAFETY: the calls take only integers and the filter program, which outlives them and is only read.
     unsafe {
         // An unprivileged thread must give up gaining privileges through exec before it installs a filter. No thread
         // here needs that.
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     fn membarrier(command: u32, flags: u32) -> Result<i64, i32> {
-        // SAFETY: the call takes numbers.
+        // SAFETY: the call takes only integers.
         let result = unsafe { libc::syscall(libc::SYS_membarrier, command, flags, 0) };
         if result < 0 { Err(io::Error::last_os_error().raw_os_error().unwrap_or(0)) } else { Ok(result) }
     }

@@ -1,4 +1,4 @@
-//! A doorbell wakes a thread that may be sleeping in its io_uring.
+//! Wakes a thread that may be sleeping in its io_uring. The mechanism is called a doorbell, or bell for short.
 //!
 //! A bell has [`SLOTS_MAX`] slots, one per event source, stored as the bits of one word. Waking a slot sets its bit. If
 //! the owner is about to sleep (`armed`), the waker also writes to a file descriptor that the owner's ring polls. The
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use socket2::{Domain, Socket, Type};
 
-/// Slots of one bell.
+/// The number of slots per bell.
 pub(crate) const SLOTS_MAX: u32 = u64::BITS;
 
 /// Shared by the owner and all threads that wake it.
@@ -33,9 +33,9 @@ pub(crate) struct Bell {
 
 /// The descriptor that wakes a sleeping owner.
 enum Button {
-    /// One end of a socket pair: glommio reads the other as it reads any socket.
+    /// One end of a socket pair. glommio reads the other end like any socket.
     Socket(Socket),
-    /// An eventfd, polled by a ring of ours.
+    /// An eventfd, polled by an io_uring that this crate manages directly.
     Event(OwnedFd),
 }
 
@@ -47,9 +47,9 @@ impl Bell {
         Ok((Arc::new(Self::new(Button::Socket(button))), ear))
     }
 
-    /// A bell for a thread with its own ring.
+    /// Creates a bell for a thread that has its own io_uring.
     pub(crate) fn for_ring() -> io::Result<Arc<Self>> {
-        // SAFETY: eventfd takes no pointer; a descriptor that is not negative is new and ours alone.
+        // SAFETY: eventfd takes no pointer. A non-negative result is a new descriptor with no other owner.
         let button = unsafe {
             let fd = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
             if fd < 0 {
@@ -64,7 +64,7 @@ impl Bell {
         Self { bits: AtomicU64::new(0), armed: AtomicBool::new(false), button }
     }
 
-    /// Tells the owner to look at `slot`.
+    /// Sets `slot`, and wakes the owner if it is sleeping.
     pub(crate) fn wake(&self, slot: u32) {
         assert!(slot < SLOTS_MAX, "slot {slot} of a bell");
         self.bits.fetch_or(1 << slot, Ordering::SeqCst);
@@ -73,7 +73,7 @@ impl Bell {
         }
     }
 
-    /// Owner: call before sleeping. Returns false if a slot is set, and the owner must then stay awake.
+    /// The owner calls this before sleeping. Returns false if a slot is set, and the owner must then stay awake.
     pub(crate) fn arm(&self) -> bool {
         self.armed.store(true, Ordering::SeqCst);
         if self.bits.load(Ordering::SeqCst) == 0 {
@@ -89,17 +89,17 @@ impl Bell {
         self.armed.load(Ordering::SeqCst)
     }
 
-    /// Owner: call after waking.
+    /// The owner calls this after waking up.
     pub(crate) fn disarm(&self) {
         self.armed.store(false, Ordering::SeqCst);
     }
 
-    /// Owner: returns and clears the set slots.
+    /// Returns and clears the set slots. Only the owner calls this.
     pub(crate) fn take(&self) -> u64 {
         if self.bits.load(Ordering::SeqCst) == 0 { 0 } else { self.bits.swap(0, Ordering::SeqCst) }
     }
 
-    /// Owner: the eventfd to poll. Panics for an executor's bell, which uses a socket pair.
+    /// The eventfd that the owner polls. Panics for an executor's bell, which uses a socket pair.
     pub(crate) fn event_fd(&self) -> i32 {
         match &self.button {
             Button::Event(fd) => fd.as_raw_fd(),
@@ -107,25 +107,25 @@ impl Bell {
         }
     }
 
-    /// Owner: resets the eventfd.
+    /// Resets the eventfd. Only the owner calls this.
     pub(crate) fn silence(&self) {
         let mut count = [0_u8; 8];
-        // SAFETY: `count` is 8 writable bytes, which is what a read of an eventfd asks for. A failure (EAGAIN: it was silent
-        // already) changes nothing.
+        // SAFETY: `count` is 8 writable bytes, as a read from an eventfd requires. A failure is harmless: EAGAIN means
+        // that the eventfd was already reset.
         unsafe { libc::read(self.event_fd(), count.as_mut_ptr().cast(), count.len()) };
     }
 
-    /// Writes to the button. Every failure means that the owner needs no waking: the buffer is full, so it is readable
-    /// already, or the owner is gone.
+    /// Writes to the wake-up descriptor. Errors are ignored: either the buffer is full, so the descriptor is already
+    /// readable, or the owner has exited.
     fn press(&self) {
         match &self.button {
             Button::Socket(socket) => {
                 let _ = socket.send_with_flags(&[1], libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT);
             }
             Button::Event(fd) => {
-                // An eventfd counts in the machine's own byte order.
+                // An eventfd uses native byte order.
                 let one: [u8; 8] = bytemuck::cast(1_u64);
-                // SAFETY: `one` is 8 readable bytes, which is what a write to an eventfd asks for.
+                // SAFETY: `one` is 8 readable bytes, as a write to an eventfd requires.
                 unsafe { libc::write(fd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
             }
         }

@@ -8,8 +8,9 @@ use crate::time::{Instant, WallTime};
 
 /// Monotonic time in microseconds since the first call in this process. It never decreases, even across threads.
 ///
-/// The clock is `CLOCK_BOOTTIME`, which also counts the time that the machine was suspended. `CLOCK_MONOTONIC`, which `std` reads, does
-/// not: a leader would wake up and believe that it still leads.
+/// The clock is `CLOCK_BOOTTIME`, which includes the time that the machine was suspended. `std` reads
+/// `CLOCK_MONOTONIC`, which excludes it. With that clock, a leader would resume from a suspend and assume that it still
+/// leads.
 pub fn now() -> Instant {
     static START: OnceLock<u64> = OnceLock::new();
     let now = boot_time_us();
@@ -18,7 +19,7 @@ pub fn now() -> Instant {
 
 fn boot_time_us() -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the call writes one timespec, to a place that is valid for as long as it runs.
+    // SAFETY: the call writes one timespec through a pointer that is valid for the whole call.
     let code = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
     assert!(code == 0, "clock_gettime(CLOCK_BOOTTIME) failed; Linux has that clock since 2.6.39");
     time.tv_sec.cast_unsigned() * 1_000_000 + time.tv_nsec.cast_unsigned() / 1000

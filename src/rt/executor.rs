@@ -3,15 +3,15 @@
 //! This module works around the following quirks of glommio 0.9.0 (see its `executor/mod.rs` and `sys/uring.rs`):
 //!
 //! - It can park with tasks ready to run when its preemption timer completes at the wrong moment. So the timer is long,
-//!   every task is in the one default queue, and a ticker bounds what a lost wake-up could still cost.
-//! - Its wakers are slow across threads and have caused bugs there. Other threads ring the executor's bell (`bell.rs`)
-//!   instead, which a task reads as an ordinary socket.
+//!   every task is in the one default queue, and a ticker bounds the delay from a lost wake-up.
+//! - Its wakers are slow across threads and have caused bugs there. Instead, other threads wake the executor through
+//!   an ordinary socket that one of its tasks reads (`bell.rs`).
 //! - It polls its rings only when no task is ready. A busy task must call [`yield_now`], which goes through the ring.
 //!   Returning `Pending` once would still starve the sockets.
 //! - Before each sleep it interrupts the other cores to support cross-thread wakers: see `barrier.rs`.
-//! - Its first sleep stalls for tens of milliseconds (membarrier registration): paid in [`spawn`] before it returns.
-//! - Dropping an executor does not drop its tasks: at the end every task made with [`spawn_local`] is cancelled and dropped
-//!   here, so that sockets are closed.
+//! - Its first sleep stalls for tens of milliseconds (membarrier registration). [`spawn`] returns after that stall.
+//! - Dropping an executor does not drop its tasks. So this module cancels and drops every task from [`spawn_local`] at
+//!   the end, which closes their sockets.
 //! - Dropping an executor leaks its eventfd (DataDog/glommio issue 448). A process that starts executors repeatedly must
 //!   reuse them: see [`Options::is_pooled`].
 //!
@@ -56,7 +56,8 @@ pub struct Options {
     pub tick: Duration,
     /// Entries per ring. Must exceed the completions of one turn, or glommio cuts turns short.
     pub ring_depth: usize,
-    /// Bytes that glommio locks three times over for I/O buffers. Sockets use none, so the default is the minimum.
+    /// The I/O buffer size in bytes. glommio locks three times this amount. Sockets do not use these buffers, so the
+    /// default is the minimum.
     pub io_memory: usize,
     /// The scheduler time slice ([`limits::take_short_turns`]). On a contended core, a thread with a shorter slice runs
     /// sooner after a wake-up.
@@ -73,12 +74,12 @@ pub struct Options {
 pub struct Alarm(Arc<dyn Fn() + Send + Sync>);
 
 impl Alarm {
-    /// `raise` is called on the thread that panicked. It must neither block nor panic itself.
+    /// Creates an alarm. `raise` is called on the thread that panicked, and must neither block nor panic.
     pub fn new(raise: impl Fn() + Send + Sync + 'static) -> Self {
         Self(Arc::new(raise))
     }
 
-    /// Raises it if this thread panics before the guard is dropped.
+    /// Returns a guard that raises the alarm if this thread panics before the guard is dropped.
     pub fn guard(&self) -> AlarmGuard {
         AlarmGuard(self.clone())
     }
@@ -137,7 +138,7 @@ impl Default for Options {
 /// Why an executor did not start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// No io_uring.
+    /// io_uring is not available.
     #[error(transparent)]
     Uring(#[from] UringError),
     /// The core cannot be used.
@@ -201,8 +202,8 @@ impl JoinHandle {
     }
 }
 
-/// Runs the future that `make` returns on an executor of its own, on a thread called `name`, pinned to `core` if given.
-/// Returns when the executor is up (its rings made, its first sleep done) and `make` is about to be called.
+/// Runs the future that `make` returns on a dedicated executor. The thread is called `name`, and is pinned to `core` if
+/// given. Returns once the executor has created its rings and completed its first sleep, just before `make` is called.
 ///
 /// When the future is done, all tasks of the executor are cancelled and dropped. The thread then ends, unless the
 /// executor is pooled.
@@ -258,7 +259,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// Returns when the executor is up. Leaves no thread running if it fails.
+    /// Starts the thread and returns when its executor is running. On failure, no thread is left running.
     fn start(settings: Settings) -> Result<(Self, flume::Sender<Job>), StartError> {
         let (jobs, pending_jobs) = flume::bounded(1);
         let (report_start, started) = flume::bounded(1);
@@ -382,11 +383,11 @@ fn is_einval(error: &glommio::GlommioError<()>) -> bool {
     matches!(error, glommio::GlommioError::IoError(error) if error.raw_os_error() == Some(libc::EINVAL))
 }
 
-/// A detached task on this executor. It runs in a later step of this turn, never within this call, and is dropped when it
-/// ends or when the executor's future ends.
+/// Spawns a detached task on this executor. The task first runs later in this turn, never within this call. It is
+/// dropped when it completes or when the executor's future completes.
 ///
 /// # Panics
-/// Outside an executor.
+/// If called outside an executor.
 pub fn spawn_local(future: impl Future<Output = ()> + 'static) {
     let local = Local::current();
     let number = local.next_task.get();
@@ -394,7 +395,7 @@ pub fn spawn_local(future: impl Future<Output = ()> + 'static) {
     let registry = Rc::downgrade(&local);
     let task = spawn_raw(async move {
         future.await;
-        // Detached, not dropped: dropping would cancel the task that runs this.
+        // Detach the handle, because dropping it would cancel the task that is running this code.
         if let Some(task) = registry.upgrade().and_then(|local| local.tasks.borrow_mut().remove(&number)) {
             drop(task.detach());
         }
@@ -407,13 +408,13 @@ pub fn tasks_alive() -> usize {
     Local::current().tasks.borrow().len()
 }
 
-/// Waits. Precise to some tens of microseconds on an idle executor; rounds up under load.
+/// Sleeps for `duration`. Accurate to tens of microseconds on an idle executor, but may take longer under load.
 pub async fn sleep(duration: Duration) {
     glommio::timer::sleep(duration).await;
 }
 
-/// Lets all other ready tasks run and the rings be polled. Takes a few microseconds: the executor rings its own bell,
-/// because glommio polls only when tasks wait for a completion.
+/// Lets all other ready tasks run and lets glommio poll the rings. Takes a few microseconds: the executor sends itself
+/// a wake-up through the ring, because glommio polls only when tasks wait for a completion.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -457,7 +458,8 @@ impl Shift {
     }
 }
 
-/// Returns the future's output and whether it was ever pending. If not, no other task ran and no ring was polled.
+/// Returns the future's output and whether it was ever pending. If it never was, no other task ran and no ring was
+/// polled.
 pub async fn waiting<T>(future: impl Future<Output = T>) -> (T, bool) {
     let mut future = pin!(future);
     let mut has_waited = false;
@@ -480,7 +482,7 @@ pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Opt
         .await
 }
 
-/// Schedules without running: [`glommio::spawn_local`] would run the task inside the caller, under its borrows.
+/// Schedules a task without running it. [`glommio::spawn_local`] would run it at once, while the caller holds borrows.
 fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
     let queue = glommio::executor().current_task_queue();
     let future: Pin<Box<dyn Future<Output = ()>>> = Box::pin(future);
@@ -542,7 +544,7 @@ impl Local {
     /// The state of the current executor.
     ///
     /// # Panics
-    /// Outside an executor.
+    /// If called outside an executor.
     pub(crate) fn current() -> Rc<Self> {
         Self::try_current().expect("not on a thread of rt::executor")
     }
@@ -555,10 +557,10 @@ impl Local {
         &self.bell
     }
 
-    /// A slot of the bell for one inbox.
+    /// Reserves a slot of the bell for one inbox.
     ///
     /// # Panics
-    /// If all are taken: an executor has a handful of inboxes.
+    /// If all slots are taken. An executor has only a few inboxes, so this is not expected.
     pub(crate) fn take_slot(&self) -> u32 {
         let mut slots = self.slots.borrow_mut();
         let slot = slots.taken.trailing_ones();
@@ -573,7 +575,7 @@ impl Local {
         slots.wakers[slot as usize] = None;
     }
 
-    /// `waker` is woken when the slot is rung.
+    /// Registers `waker` to be woken when `slot` is signaled.
     pub(crate) fn wait_on(&self, slot: u32, waker: &Waker) {
         let place = &mut self.slots.borrow_mut().wakers[slot as usize];
         if !place.as_ref().is_some_and(|known| known.will_wake(waker)) {
@@ -588,12 +590,12 @@ impl Local {
         }
     }
 
-    /// `waker` is woken when some inbox that was full has room.
+    /// Registers `waker` to be woken when any full inbox has space again.
     pub(crate) fn wait_for_room(&self, waker: &Waker) {
         add_waker(&mut self.room.borrow_mut(), waker);
     }
 
-    /// Wakes the tasks whose slots were rung.
+    /// Wakes the tasks whose slots were signaled.
     fn answer(&self) {
         let mut rung = self.bell.take();
         if rung & 1 << ROOM_SLOT != 0 {
@@ -621,7 +623,7 @@ fn add_waker(wakers: &mut Vec<Waker>, waker: &Waker) {
     }
 }
 
-/// Rings the slot on which an executor waits for room.
+/// Wakes an executor's tasks that wait for space in an inbox.
 pub(crate) fn ring_for_room(bell: &Bell) {
     bell.wake(ROOM_SLOT);
 }
@@ -741,7 +743,7 @@ mod tests {
         assert_eq!(handle.join(), Err(Panicked { name: "panics".to_owned() }));
     }
 
-    /// Each half waits for the other, which is always ready to answer.
+    /// Two futures in one task wait for each other, so one is always ready. The executor must still poll its rings.
     #[test]
     fn halves_of_a_task_that_wake_each_other_let_the_rings_be_looked_at() {
         const ROUNDS_MAX: u32 = 2_000;

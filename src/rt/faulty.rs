@@ -28,11 +28,11 @@ pub enum FaultKind {
     Full,
     /// A write panics, which simulates a bug.
     Panic,
-    /// A sync, or a durable write, takes four seconds and is carried out.
+    /// A sync, or a durable write, is delayed by four seconds and then executed.
     Hang,
 }
 
-/// As long as a device reset, but shorter than an ensemble's timeout for a member.
+/// The duration of a hang. It is as long as a device reset, but shorter than an ensemble's timeout for a member.
 const HANG: Duration = Duration::from_secs(4);
 
 impl FromStr for Fault {

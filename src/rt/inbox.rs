@@ -1,14 +1,15 @@
-//! An inbox is a bounded queue into one thread, with a bell that wakes the thread. All messages between cores use
+//! An inbox is a bounded queue into one thread, which is woken when messages arrive. All messages between cores use
 //! inboxes.
 //!
-//! An inbox has many senders (tasks or plain threads) and one receiver, which takes messages in batches. A sender rings
-//! only if the receiver is about to wait. So a batch costs one wake-up, or none if the receiver is busy.
+//! An inbox has many senders (tasks or plain threads) and one receiver, which takes messages in batches. A sender
+//! triggers a wake-up only if the receiver is about to wait. So a batch costs one wake-up, or none if the receiver is
+//! busy.
 //!
 //! The first wait binds the receiver to its owner: an executor's task ([`Receiver::recv_many`]), a plain thread
 //! ([`Receiver::recv_many_blocking`]), or a thread that sleeps in a ring ([`Receiver::attach_doorbell`]).
 //!
-//! A full inbox pushes back: [`Sender::try_send`] returns the message, [`Sender::send`] waits as a task,
-//! [`Sender::send_blocking`] as a thread. Waiting tasks are woken together when the receiver has taken something.
+//! A full inbox applies back-pressure: [`Sender::try_send`] returns the message, [`Sender::send`] suspends the task,
+//! and [`Sender::send_blocking`] blocks the thread. All waiting tasks are woken when the receiver takes a message.
 //!
 //! An inbox closes when either side is dropped, or through [`Sender::close`]. The latter exists because a panic can
 //! leak the receiver.
@@ -46,7 +47,7 @@ pub struct SendError<T>(pub T);
 /// How often a blocked sender checks whether the inbox was closed.
 const CLOSED_LOOK: Duration = Duration::from_millis(50);
 
-/// A new inbox with room for `capacity` messages.
+/// Creates an inbox that holds up to `capacity` messages.
 pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity > 0, "inbox capacity must not be 0");
     let (sender, receiver) = flume::bounded(capacity);
@@ -71,7 +72,7 @@ struct Shared {
     waiting: AtomicBool,
     owner: OnceLock<Owner>,
     senders: AtomicUsize,
-    /// Some executor waits for room. Set before its last try, like `waiting`.
+    /// A task is waiting for space. Like `waiting`, the flag is set before the last attempt.
     room_wanted: AtomicBool,
     room: Mutex<Vec<Arc<Bell>>>,
     /// The inbox accepts no more messages.
@@ -89,7 +90,7 @@ impl Shared {
         if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
             match self.owner.get() {
                 Some(Owner::Slot { bell, slot }) => match Local::try_current() {
-                    // Both ends on one executor: no bell, no system call.
+                    // Both ends are on the same executor, so wake the task directly, without a system call.
                     Some(local) if Arc::ptr_eq(bell, local.bell()) => local.wake_slot(*slot),
                     _ => bell.wake(*slot),
                 },
@@ -107,7 +108,7 @@ impl Shared {
         }
     }
 
-    /// The bells of executors with tasks that wait for room. Nothing panics while it is held.
+    /// Locks the list of executors whose tasks wait for space. No code panics while it holds this lock.
     fn room(&self) -> MutexGuard<'_, Vec<Arc<Bell>>> {
         self.room.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -121,7 +122,7 @@ pub struct Sender<T> {
 }
 
 impl<T: Send> Sender<T> {
-    /// Sends if there is room.
+    /// Sends a message unless the inbox is full.
     pub fn try_send(&self, message: T) -> Result<(), TrySendError<T>> {
         self.put(message).inspect(|()| self.wake())
     }
@@ -137,7 +138,7 @@ impl<T: Send> Sender<T> {
         })
     }
 
-    /// Sends, waiting for room: for tasks of an executor. Tasks that wait are not served in order.
+    /// Sends from an executor's task, and waits if the inbox is full. Waiting tasks are not served in order.
     pub async fn send(&self, message: T) -> Result<(), SendError<T>> {
         let mut message = Some(message);
         poll_fn(|cx| {
@@ -179,7 +180,7 @@ impl<T: Send> Sender<T> {
         self.shared.wake_receiver();
     }
 
-    /// Sends, waiting for room: for plain threads. On an executor it would stop every task.
+    /// Sends from a plain thread, and blocks if the inbox is full. On an executor this would block all tasks.
     pub fn send_blocking(&self, message: T) -> Result<(), SendError<T>> {
         debug_assert!(Local::try_current().is_none(), "a blocking send on an executor");
         let mut message = message;
@@ -273,7 +274,7 @@ impl<T: Send> Receiver<T> {
     /// The polling form of [`Receiver::recv_many`], for tasks that wait on several sources.
     ///
     /// # Panics
-    /// Outside an executor, or on another one than before.
+    /// If called outside an executor, or on a different executor than before.
     pub fn poll_recv_many(&mut self, cx: &Context<'_>, out: &mut Vec<T>, max: usize) -> Poll<Result<usize, Closed>> {
         match self.try_recv_many(out, max) {
             Ok(0) => {}
@@ -292,8 +293,8 @@ impl<T: Send> Receiver<T> {
 
     /// Takes up to `max` messages without waiting. Returns their number, which may be 0.
     ///
-    /// With a doorbell attached, whatever is sent after this call rings it: a receiver that got fewer than `max` may sleep in
-    /// its ring.
+    /// With a doorbell attached, any message sent after this call triggers a wake-up. A receiver that got fewer than
+    /// `max` messages can therefore safely sleep in its io_uring.
     pub fn try_recv_many(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
         if self.slot.is_none() && matches!(self.shared.owner.get(), Some(Owner::Slot { .. })) {
             self.shared.waiting.store(true, Ordering::SeqCst);
@@ -311,7 +312,7 @@ impl<T: Send> Receiver<T> {
     /// [`Receiver::recv_many`] for a plain thread. Sleeps at most `limit` and returns 0 on a timeout.
     ///
     /// # Panics
-    /// On another thread than before.
+    /// If called on a different thread than before.
     pub fn recv_many_blocking(
         &mut self,
         out: &mut Vec<T>,
@@ -341,7 +342,7 @@ impl<T: Send> Receiver<T> {
         }
     }
 
-    /// From now on a message rings `bell`, for a thread that sleeps in a ring. The thread takes with
+    /// Makes future messages signal `bell`, for a thread that sleeps in an io_uring. The thread receives them with
     /// [`Receiver::try_recv_many`].
     ///
     /// # Panics
@@ -350,7 +351,7 @@ impl<T: Send> Receiver<T> {
         let owner = Owner::Slot { bell: Arc::clone(&bell.0), slot: DOORBELL_SLOT };
         assert!(self.shared.owner.set(owner).is_ok(), "an inbox is attached twice");
         self.shared.waiting.store(true, Ordering::SeqCst);
-        // Earlier messages did not ring the bell.
+        // Messages sent before this call did not trigger a wake-up.
         bell.0.wake(DOORBELL_SLOT);
     }
 
@@ -419,8 +420,8 @@ impl<T> Drop for Receiver<T> {
         // Drop the queue first, so that senders woken here find it disconnected.
         drop(self.queue.take());
         self.shared.wake_senders();
-        // Free the slot only on the owning executor. Otherwise that executor is stopping or abandoned, and its slots go
-        // with it.
+        // Free the slot only on the owning executor. On any other thread, that executor is stopping or abandoned, and
+        // its slots are dropped with it.
         if let (Some(Owner::Slot { bell, slot }), Some(local), Some(_)) =
             (self.shared.owner.get(), Local::try_current(), self.slot)
             && Arc::ptr_eq(bell, local.bell())
@@ -433,12 +434,13 @@ impl<T> Drop for Receiver<T> {
 /// The one slot of a ring's bell.
 const DOORBELL_SLOT: u32 = 0;
 
-/// A ring's doorbell, as inboxes see it ([`Receiver::attach_doorbell`]). Cloned freely; rung from any thread.
+/// A handle that wakes a thread sleeping in its io_uring ([`Receiver::attach_doorbell`]). It can be cloned and used
+/// from any thread.
 #[derive(Clone)]
 pub struct Doorbell(pub(crate) Arc<Bell>);
 
 impl Doorbell {
-    /// Wakes the owner though nothing was sent.
+    /// Wakes the owner without sending a message.
     pub fn ring(&self) {
         self.0.wake(DOORBELL_SLOT);
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 /// A limit of the process, as `ulimit` shows it; `u64::MAX` is "unlimited".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// In force.
+    /// The limit that is in effect.
     pub soft: u64,
-    /// How far this user may raise it.
+    /// The highest value to which this user may raise the soft limit.
     pub hard: u64,
 }
 
@@ -31,7 +31,8 @@ pub fn open_files() -> io::Result<Limit> {
     get(libc::RLIMIT_NOFILE)
 }
 
-/// Bytes of memory that may be locked. Each executor wants 192 KiB, and refuses to start below 512 KiB.
+/// The limit of locked memory in bytes. Each executor needs 192 KiB, and refuses to start if the limit is below 512
+/// KiB.
 pub fn locked_memory() -> io::Result<Limit> {
     get(libc::RLIMIT_MEMLOCK)
 }
@@ -57,7 +58,7 @@ fn get(resource: libc::__rlimit_resource_t) -> io::Result<Limit> {
 
 /// The cores that this process may run on (taskset, cpusets), in order. Never empty.
 pub fn cores() -> io::Result<Vec<usize>> {
-    // SAFETY: a cpu_set_t is plain bits, for which zero is a value; the call fills at most its size.
+    // SAFETY: an all-zero cpu_set_t is valid, and the call writes at most its size.
     let set = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set) != 0 {
@@ -94,7 +95,7 @@ pub fn spawn_thread<T: Send + 'static>(
 /// failure the thread keeps its parent's cores, which is only slower.
 fn forget_inherited() {
     set_turn(0);
-    // SAFETY: a cpu_set_t is plain bits, for which zero is a value; the calls read and write at most its size.
+    // SAFETY: an all-zero cpu_set_t is valid, and the calls read and write at most its size.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(libc::getpid(), size_of::<libc::cpu_set_t>(), &raw mut set) == 0 {
@@ -116,8 +117,8 @@ pub fn take_short_turns(turn: Duration) {
 /// Sets the time slice in nanoseconds; 0 restores the kernel's default.
 fn set_turn(nanos: u64) {
     let size = size_of::<libc::sched_attr>() as u32;
-    // SAFETY: a sched_attr is plain numbers, for which zero is a value; the calls read and write at most its size, and act on
-    // this thread (0). Policy and niceness are given back as they were read.
+    // SAFETY: an all-zero sched_attr is valid. The calls read and write at most its size, and affect only this thread
+    // (0). Policy and niceness are written back unchanged.
     unsafe {
         let mut attributes: libc::sched_attr = std::mem::zeroed();
         if libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) != 0
@@ -135,7 +136,8 @@ fn set_turn(nanos: u64) {
 
 /// Pins this thread. Errors are ignored: the core was just checked, and running elsewhere is only slower.
 fn pin(core: usize) {
-    // SAFETY: a cpu_set_t is plain bits, for which zero is a value; `core` came out of such a set; the call only reads it.
+    // SAFETY: an all-zero cpu_set_t is valid. `core` came from such a set, so it is in range. The call only reads the
+    // set.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(core, &mut set);

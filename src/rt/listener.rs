@@ -66,11 +66,11 @@ impl BindError {
     }
 }
 
-/// A connection that no executor has yet. Closed when dropped.
+/// An accepted connection that no executor has adopted yet. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Accepted {
     pub(crate) fd: OwnedFd,
-    /// The other end; an IPv4 address that came in over an IPv6 socket is shown as IPv4.
+    /// The peer's address. An IPv4 peer that connected to an IPv6 socket is reported as IPv4.
     pub peer: SocketAddr,
 }
 
@@ -89,9 +89,9 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Opens `addr` (port 0: a free one) with a queue of `backlog` connections that wait to be accepted. Needs no executor.
+    /// Listens on `addr` with a queue of `backlog` pending connections. Port 0 selects a free port. Needs no executor.
     ///
-    /// The unspecified IPv6 address takes IPv4 as well, as Java's does.
+    /// The unspecified IPv6 address also accepts IPv4 connections, as in Java.
     pub fn bind(addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
         Self::try_bind(addr, backlog, false).map_err(|source| BindError::new(addr, source))
     }
@@ -101,7 +101,7 @@ impl Listener {
     pub fn bind_beside(&self, addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
         // Both sockets need SO_REUSEPORT, but only for the bind: a second server must find the port in use.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
-        // It could be set, so it can be unset.
+        // Ignore errors: if setting the option worked, clearing it works too.
         let _ = self.socket.set_reuse_port(false);
         opened.map_err(|source| BindError::new(addr, source))
     }
@@ -121,7 +121,7 @@ impl Listener {
         Ok(Self { socket, addr })
     }
 
-    /// Where it listens, with the port that was chosen.
+    /// The listen address, including the port that was actually bound.
     pub fn local_addr(&self) -> SocketAddr {
         self.addr
     }
@@ -137,7 +137,7 @@ impl Listener {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => match error.raw_os_error() {
                     Some(libc::EAGAIN) => readable(self.socket.as_fd().try_clone_to_owned()?).await,
-                    // accept(2): errors of the new connection, to be treated like EAGAIN.
+                    // accept(2) says to treat these errors of the new connection like EAGAIN.
                     Some(
                         libc::ECONNABORTED
                         | libc::EINTR
@@ -231,7 +231,7 @@ mod tests {
     fn a_port_is_opened_beside_its_own_and_by_nobody_else() {
         for (all, one) in [("0.0.0.0:0", "127.0.0.1"), ("[::]:0", "127.0.0.1")] {
             let Ok(all) = Listener::bind(all.parse().expect("an address"), 16) else {
-                // No IPv6 here.
+                // This machine has no IPv6.
                 continue;
             };
             let port = all.local_addr().port();

@@ -1,7 +1,8 @@
 //! How much memory this process may use, and how much of it is left.
 //!
-//! The lowest limit counts: that of the machine, of each control group that contains the process (version 1 and 2), and of the process itself
-//! (`ulimit -v` and `ulimit -d`). A server that goes beyond one of them is ended by the kernel, or ends because an allocation fails.
+//! The lowest limit applies. The limits come from the machine, from each control group that contains the process
+//! (version 1 and 2), and from the process itself (`ulimit -v` and `ulimit -d`). A server that exceeds one of them is
+//! killed by the kernel, or exits because an allocation fails.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,7 +37,7 @@ pub struct Memory {
     /// The machine's memory, or a control group's limit if that is lower. That group may not be visible to this
     /// process.
     machine: u64,
-    /// Files with the limits of its control groups, which may change while it runs.
+    /// The files that hold the limits of the process's control groups. These limits may change at run time.
     groups: Vec<PathBuf>,
     address_space: u64,
     data: u64,
@@ -82,7 +83,7 @@ pub(super) fn resident() -> Option<u64> {
     sizes().map(|[_, resident, ..]| resident)
 }
 
-/// Bytes of the process from `/proc/self/statm`: all, resident, shared, code, (unused), data.
+/// The process's sizes in bytes from `/proc/self/statm`: total, resident, shared, code, (unused), data.
 fn sizes() -> Option<[u64; 6]> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split_whitespace().map(|pages| pages.parse::<u64>().ok());
@@ -95,7 +96,7 @@ fn sizes() -> Option<[u64; 6]> {
     Some(sizes)
 }
 
-/// The limit in a file of a control group; nothing if it is `max`, or the file is gone.
+/// Reads a limit from a control group's file. `None` if the value is `max` or the file is missing.
 fn read_limit(file: &Path) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;
     let value =
@@ -114,13 +115,13 @@ fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
             continue;
         }
         let Some((root, mounted)) = mounts.lines().find_map(|line| group_mount(line, is_v2)) else { continue };
-        // In a container the mount may begin at the group itself, and the path may not be below it.
+        // In a container, the mount's root may be the group itself, so the path may not be below that root.
         let below = Path::new(path).strip_prefix(&root).unwrap_or_else(|_| Path::new(""));
         let own = mounted.join(below);
         if is_v2 {
             // Each ancestor has a limit of its own.
             let ancestors = own.ancestors().take_while(|folder| folder.starts_with(&mounted));
-            // Beyond `memory.high` a process only becomes slower.
+            // Ignore `memory.high`, because exceeding it only slows the process down.
             files.extend(ancestors.map(|folder| folder.join("memory.max")));
         } else {
             files.extend(["memory.limit_in_bytes", SUMMARY].map(|name| own.join(name)));
@@ -148,7 +149,7 @@ fn unescape(path: &str) -> PathBuf {
     PathBuf::from(path.replace("\\040", " "))
 }
 
-/// A line `name  n kB` of a /proc file, in bytes.
+/// Parses the line `name  n kB` of a /proc file and returns the value in bytes.
 fn kib_field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find(|line| line.starts_with(name))?;
     Some(line[name.len()..].trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
@@ -168,7 +169,7 @@ mod tests {
         let found = files("0::/system.slice/zoo.service\n", mounts);
         let folders = ["/system.slice/zoo.service", "/system.slice", ""];
         assert_eq!(found, folders.map(|folder| format!("/sys/fs/cgroup{folder}/memory.max")));
-        // In a container with a name space of its own.
+        // The process runs in a container with its own cgroup namespace.
         assert_eq!(files("0::/\n", mounts), ["/sys/fs/cgroup/memory.max"]);
     }
 

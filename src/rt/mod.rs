@@ -8,7 +8,7 @@
 //! | [`executor`] | one glommio executor on a named thread; tasks, sleep, yield |
 //! | `barrier` | disables glommio's memory barrier, which interrupts all other cores at each sleep |
 //! | `bell` | how another thread wakes an executor, without glommio's own foreign wakers |
-//! | [`inbox`] | a bounded queue and a doorbell: batches between threads, one wake-up a batch |
+//! | [`inbox`] | a bounded queue between threads, with one wake-up per batch |
 //! | [`listener`], [`socket`] | TCP: sockets that cost nothing while idle |
 //! | `open_sockets` | the sockets to shut down if an executor panics |
 //! | [`resolver`] | host name resolution on helper threads |

@@ -24,7 +24,7 @@ pub struct Poller {
 /// The readiness of one socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ready {
-    /// The number under which it was added.
+    /// The token that the socket was added with.
     pub token: usize,
     /// A read will return data, the end of the stream or an error.
     pub readable: bool,
@@ -42,7 +42,7 @@ impl Poller {
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the descriptor was made just now, and nobody else has it.
+        // SAFETY: the descriptor was just created and has no other owner.
         Ok(Self { epoll: unsafe { OwnedFd::from_raw_fd(fd) }, events: Vec::with_capacity(EVENTS_MAX) })
     }
 
@@ -63,8 +63,8 @@ impl Poller {
             tv_nsec: at_most.subsec_nanos().into(),
         };
         self.events.clear();
-        // SAFETY: the vector has room for EVENTS_MAX events, the kernel writes at most so many; the timespec is only read; no
-        // signal mask is given.
+        // SAFETY: the vector has capacity for EVENTS_MAX events, and the kernel writes at most that many. The timespec
+        // is only read, and no signal mask is passed.
         let count = unsafe {
             libc::syscall(
                 libc::SYS_epoll_pwait2,
@@ -108,7 +108,8 @@ pub fn wake_sharply() {
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1_u64, 0, 0, 0) };
 }
 
-/// Starts to connect and does not wait: the socket becomes writable when it is connected or has failed (`take_error` tells).
+/// Starts a non-blocking connect. The socket becomes writable when the attempt ends, and `take_error` reports a
+/// failure.
 ///
 /// The socket closes with a reset. Otherwise thousands of connections per minute would leave their ports in TIME_WAIT.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {

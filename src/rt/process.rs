@@ -29,7 +29,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 /// The processor time that this process has used so far, all its threads together.
 pub fn cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: a valid struct to write to. The clock is there on every Linux, so the call cannot fail.
+    // SAFETY: the struct is valid for writes. Every Linux kernel has this clock, so the call cannot fail.
     unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
@@ -38,7 +38,7 @@ pub fn cpu_time() -> Duration {
 /// other threads' allocations, so call it when idle.
 pub fn give_back_memory() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: it takes no pointers, and locks what it looks at.
+    // SAFETY: the call takes no pointers and does its own locking.
     unsafe {
         libc::malloc_trim(0);
     }
@@ -59,12 +59,12 @@ pub fn folder_bytes(folder: &Path) -> u64 {
         .sum()
 }
 
-/// Files that this process has open.
+/// The number of files that this process has open.
 pub fn open_files() -> Option<u64> {
     Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
 }
 
-/// Memory of this process in bytes: resident, and the most that it may use.
+/// The resident memory of this process and its memory limit, both in bytes.
 pub fn memory() -> Option<(u64, u64)> {
     Some((memory::resident()?, Memory::find()?.most()))
 }
@@ -79,7 +79,7 @@ pub fn kernel_release() -> Option<String> {
     Some(fs::read_to_string("/proc/sys/kernel/osrelease").ok()?.trim().to_owned())
 }
 
-/// Name and home of the user, and the folder in which the process was started.
+/// The user's name, the user's home directory, and the directory in which the process was started.
 pub fn user() -> (Option<String>, Option<String>, Option<String>) {
     let folder = env::current_dir().ok().map(|folder| folder.display().to_string());
     (env::var("USER").or_else(|_| env::var("LOGNAME")).ok().or_else(user_name), env::var("HOME").ok(), folder)

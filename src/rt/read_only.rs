@@ -20,7 +20,7 @@ impl ReadOnlyFolder {
         Self { folder: folder.to_owned(), may_be_missing: false, open: Vec::new() }
     }
 
-    /// A folder that counts as empty if it is not there.
+    /// Like `new`, but a missing folder is treated as empty.
     pub fn perhaps(folder: &Path) -> Self {
         Self { may_be_missing: true, ..Self::new(folder) }
     }
@@ -65,7 +65,7 @@ impl Disk for ReadOnlyFolder {
                 Err(error) if error.kind() != io::ErrorKind::NotFound || entry.path().is_symlink() => {
                     return Err(failed("stat", &entry.file_name().to_string_lossy(), 0, &error));
                 }
-                // A running server may have removed it meanwhile.
+                // A running server may have removed the file since the folder was listed.
                 Ok(_) | Err(_) => {}
             }
         }

@@ -39,7 +39,7 @@ impl Resolver {
     /// Creates a resolver for the current executor.
     ///
     /// # Panics
-    /// Outside an executor.
+    /// If called outside an executor.
     pub fn new() -> Rc<Self> {
         let (answers, inbox) = inbox::channel(LOOKUPS_MAX);
         let resolver = Rc::new(Self { lookups: RefCell::default(), answers });
@@ -71,7 +71,7 @@ impl Resolver {
         .await
     }
 
-    /// The look-up of `host` that is under way, or a new one.
+    /// Returns the running lookup of `host`, or starts a new one.
     fn lookup(&self, host: &str) -> io::Result<Rc<Lookup>> {
         let mut lookups = self.lookups.borrow_mut();
         if let Some(lookup) = lookups.get(host) {
@@ -139,7 +139,7 @@ mod tests {
             let loopback: SocketAddr = "127.0.0.1:7".parse().expect("an address");
             assert_eq!(resolver.resolve("127.0.0.1", 7).await.expect("an address"), [loopback]);
             assert_eq!(resolver.resolve("::1", 7).await.expect("an address").len(), 1);
-            // Every machine has lo, and as its first interface.
+            // On every machine, lo is the first interface.
             let scoped = SocketAddr::V6(SocketAddrV6::new("fe80::1".parse().expect("an address"), 7, 0, 1));
             assert_eq!(resolver.resolve("fe80::1%lo", 7).await.expect("an address with its zone"), [scoped]);
             let (one, other) =

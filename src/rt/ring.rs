@@ -72,7 +72,7 @@ use crate::storage::is_beside_snapshots;
 use crate::storage::log::marker::MARKER_NAME;
 use crate::storage::log::segment_sequence;
 
-/// Written, read back and removed at start.
+/// The test file that is written, read back and removed at startup.
 const PROBE_FILE: &str = ".zoo-server.probe";
 /// Size of the ring: enough for all in-flight operations and the doorbell, with a margin.
 const ENTRIES: u32 = 64;
@@ -81,7 +81,7 @@ const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
 const BELL_DATA: u64 = u64::MAX;
 /// The longest durable write that may bypass the ring. See the module documentation.
 const CALL_LEN_MAX: usize = 128 << 10;
-/// The most that one read asks of the kernel.
+/// The maximum number of bytes per read call.
 const READ_LEN: usize = 1 << 20;
 const _: () = assert!(READ_LEN.is_multiple_of(BLOCK_LEN));
 
@@ -233,8 +233,8 @@ impl Ring {
         Doorbell(Arc::clone(&self.bell))
     }
 
-    /// Writes a block durably through the ring, reads it back and compares; falls back from O_DIRECT if that is refused.
-    /// Skips the comparison if the disk is full.
+    /// Writes a block durably through the ring, reads it back and compares the two. Falls back to buffered I/O if
+    /// O_DIRECT is refused. Skips the comparison if the disk is full.
     fn probe(&mut self, folder: usize) -> Result<(), OpenError> {
         let mut pattern = BlockBuf::zeroed(2 * BLOCK_LEN);
         for (at, byte) in pattern.bytes_mut().iter_mut().enumerate() {
@@ -333,7 +333,7 @@ impl Ring {
         id
     }
 
-    /// Reads with O_DIRECT: into the scratch buffer, whole blocks, and copies from there.
+    /// Reads whole blocks into the scratch buffer, as O_DIRECT requires, and copies the requested bytes from there.
     fn read_aligned(&mut self, file: FileId, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let skip = (offset % BLOCK_LEN as u64) as usize;
         let want = (skip + buffer.len()).next_multiple_of(BLOCK_LEN).min(READ_LEN);
@@ -357,7 +357,7 @@ impl Ring {
         }
     }
 
-    /// Moves completions to `done`. Returns whether the doorbell rang.
+    /// Moves completions to `done`. Returns whether the doorbell was signaled.
     fn collect(&mut self, done: &mut Vec<Completion>) -> bool {
         let mut rung = false;
         let mut finished = [(0, 0); UNDER_WAY_MAX + 1];
@@ -383,7 +383,7 @@ impl Ring {
         }
     }
 
-    /// Syncs the files to which durable writes were completed, each once, and fails those writes if that fails.
+    /// Syncs each file that has completed durable writes, once per file. If a sync fails, that file's writes fail too.
     fn sync_written(&mut self, done: &mut [Completion]) {
         self.unsynced.sort_unstable();
         for writes in self.unsynced.chunk_by(|one, other| one.0 == other.0) {
@@ -503,7 +503,7 @@ impl Ring {
     fn poll_bell(&mut self) {
         if !self.bell_polled {
             let poll = opcode::PollAdd::new(types::Fd(self.bell.event_fd()), libc::POLLIN as u32).build();
-            // SAFETY: a poll points to nothing.
+            // SAFETY: a poll entry contains no pointers.
             unsafe { self.push(&poll.user_data(BELL_DATA)) };
             self.bell_polled = true;
         }
@@ -530,7 +530,7 @@ impl Ring {
         self.under_way.iter().all(Option::is_none)
     }
 
-    /// Queues an entry; there is room for every operation that may be under way and the doorbell.
+    /// Queues an entry. The queue is large enough for all in-flight operations and the doorbell's poll.
     ///
     /// # Safety
     /// The memory that the entry points to must live until its completion.
@@ -550,7 +550,7 @@ impl Disk for Ring {
                 let entry = entry.map_err(failed)?;
                 let metadata = match entry.metadata() {
                     Ok(metadata) => metadata,
-                    // Removed since the folder was read.
+                    // The file was removed after the folder was listed.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     Err(error) => return Err(failed(error)),
                 };
@@ -679,8 +679,9 @@ impl Disk for Ring {
             }
         };
         self.under_way[slot] = Some(UnderWay { token, what: What::File(file, kind), since: Instant::now() });
-        // SAFETY: the block's bytes are on the heap, where moving the block does not move them, and stay in `under_way`,
-        // untouched, until the completion; the file stays open as long (`close` refuses). Dropping the ring waits for it.
+        // SAFETY: the block's bytes are on the heap, so moving the block does not move them. They stay untouched in
+        // `under_way` until the completion, and `close` refuses to close the file until then. Dropping the ring waits
+        // for the completion.
         unsafe { self.push(&entry.user_data(slot as u64)) };
         self.enter(0).map_err(|error| disk_error("submit", &self.file(file).name, 0, &error))
     }
@@ -706,8 +707,9 @@ impl Disk for Ring {
             }
         };
         self.under_way[slot] = Some(UnderWay { token, what, since: Instant::now() });
-        // SAFETY: the path's bytes are on the heap, where moving the string does not move them, and stay in `under_way` until the
-        // completion; the directory stays open as long as the ring lives, which waits for it when it is dropped.
+        // SAFETY: the path's bytes are on the heap, so moving the string does not move them. They stay in `under_way`
+        // until the completion. The directory stays open as long as the ring, and dropping the ring waits for the
+        // completion.
         unsafe { self.push(&entry.user_data(slot as u64)) };
         self.enter(0).map_err(|error| disk_error("submit", ".", 0, &error))
     }
@@ -723,8 +725,8 @@ impl Disk for Ring {
         let poll = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
         let mut awaited = [poll(self.bell.event_fd()), poll(self.ring.as_raw_fd())];
         let until = libc::timespec { tv_sec: limit.as_secs().cast_signed(), tv_nsec: limit.subsec_nanos().into() };
-        // SAFETY: both descriptors are open, the array and the time live as long as the call, and no signal mask is given. Whatever is wrong
-        // shows in the next `wait`.
+        // SAFETY: both descriptors are open, the array and the timeout outlive the call, and no signal mask is passed.
+        // The next `wait` reports any error.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
             // Reset the eventfd, or it would end the next pause too. `wait` still sees the bell's bits.

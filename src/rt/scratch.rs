@@ -52,7 +52,7 @@ impl Scratch {
         Ok(())
     }
 
-    /// The next bytes, at most `len`; none if all were read.
+    /// Reads up to `len` bytes. The result is empty if all bytes have been read.
     pub fn read(&mut self, len: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; (self.written - self.read).min(len as u64) as usize];
         self.file.read_exact_at(&mut bytes, self.read)?;
@@ -63,7 +63,7 @@ impl Scratch {
 
 /// Bytes that an ordinary user may still write to this file's file system.
 fn free_bytes(file: &File) -> io::Result<u64> {
-    // SAFETY: a statvfs is plain numbers, for which zero is a value; the call fills at most its size, for a descriptor that is open.
+    // SAFETY: an all-zero statvfs is valid, the call writes at most its size, and the descriptor is open.
     let room = unsafe {
         let mut room: libc::statvfs = std::mem::zeroed();
         if libc::fstatvfs(file.as_raw_fd(), &raw mut room) != 0 {

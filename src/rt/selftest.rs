@@ -15,7 +15,7 @@ pub enum UringError {
     Forbidden {
         /// The system's error.
         source: io::Error,
-        /// What to allow.
+        /// Tells the operator which setting to change.
         hint: &'static str,
     },
     /// The kernel lacks io_uring or a required operation.

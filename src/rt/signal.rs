@@ -15,11 +15,11 @@ pub enum Signal {
     Terminate,
     /// Ctrl-C (SIGINT).
     Interrupt,
-    /// The terminal is gone (SIGHUP). May well come twice, from the kernel and from the shell.
+    /// The terminal was closed (SIGHUP). This signal may arrive twice, from the kernel and from the shell.
     HangUp,
 }
 
-/// Watches until dropped.
+/// Delivers signals until it is dropped.
 #[derive(Debug)]
 pub struct Watch(Handle);
 
@@ -29,8 +29,9 @@ impl Drop for Watch {
     }
 }
 
-/// Calls `react` for each SIGTERM, SIGINT and SIGHUP, on a thread called "signals". `react` may block. It also sees
-/// repeated signals, so that an operator can insist. If SIGHUP was ignored at startup (nohup), it stays ignored.
+/// Calls `react` for each SIGTERM, SIGINT and SIGHUP, on a thread called "signals". `react` may block. It also receives
+/// repeated signals, so that an operator can force a shutdown. If SIGHUP was ignored at startup (nohup), it stays
+/// ignored.
 pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     if !is_ignored(SIGHUP)? {
@@ -53,11 +54,11 @@ pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch
 /// Whether this process ignores a signal.
 fn is_ignored(signal: i32) -> io::Result<bool> {
     let mut action = MaybeUninit::<libc::sigaction>::uninit();
-    // SAFETY: no new action is given, and there is room for the present one.
+    // SAFETY: no new action is passed, and `action` has space for the current one.
     if unsafe { libc::sigaction(signal, ptr::null(), action.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the call succeeded, so it has filled it.
+    // SAFETY: the call succeeded, so it has initialized `action`.
     Ok(unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN)
 }
 
@@ -73,7 +74,7 @@ mod tests {
         let (sender, receiver) = mpsc::channel();
         let watch = watch(move |signal| sender.send(signal).expect("the test listens")).expect("watches");
         let all = [(SIGTERM, Signal::Terminate), (SIGINT, Signal::Interrupt), (SIGHUP, Signal::HangUp)];
-        // Under nohup the last signal would not arrive.
+        // Under nohup, SIGHUP is ignored and would not arrive.
         for (raw, signal) in all.into_iter().filter(|(raw, _)| *raw != SIGHUP || !is_hang_up_ignored) {
             signal_hook::low_level::raise(raw).expect("raised");
             assert_eq!(receiver.recv().expect("heard"), signal);

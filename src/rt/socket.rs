@@ -1,11 +1,12 @@
 //! A TCP connection within one executor. While it is idle it owns a pending poll in the ring and no buffer.
 //!
-//! Reading waits for the poll, then receives into a scratch buffer that all connections of the executor share, so a read
-//! takes as many requests as have arrived. Writing tries the system call first and arms a poll only if the kernel's buffer is
-//! full. Reading and writing are independent: a task that waits for requests does not keep another from answering.
+//! A read waits for the poll, then receives into a scratch buffer that all connections of the executor share. One read
+//! therefore returns all requests that have arrived. A write tries the system call first and arms a poll only if the
+//! kernel's buffer is full. Reads and writes are independent: a task that waits for requests does not block a task that
+//! writes responses.
 //!
-//! glommio's own stream does the polling: it calls recv(2) first, and after a partial read arms the next poll at once, so a
-//! read costs one system call and one entry in a submission that is made anyway.
+//! glommio's stream does the polling. It calls recv(2) first, and arms the next poll immediately after a partial read.
+//! So a read costs one system call, plus one entry in a ring submission that happens anyway.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -23,7 +24,7 @@ use socket2::{SockRef, TcpKeepalive};
 use crate::rt::listener::Accepted;
 use crate::rt::open_sockets;
 
-/// The most that one read takes from the kernel.
+/// The maximum number of bytes per read.
 pub const READ_MAX: usize = 256 * 1024;
 
 thread_local! {
@@ -33,8 +34,8 @@ thread_local! {
 
 /// A connection. Shared within its executor by `Rc`: at most one task reads and one writes at a time.
 ///
-/// Dropping it shuts the connection down first: a poll that is still in the ring keeps the file alive, and with it the
-/// connection, until the ring has let go of it.
+/// Dropping a stream shuts the connection down first. Otherwise a pending poll in the ring would keep the socket, and
+/// therefore the connection, open until the ring releases it.
 #[derive(Debug)]
 pub struct Stream {
     stream: RefCell<TcpStream>,
@@ -44,10 +45,10 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Takes over a connection on this executor; small answers are sent at once (TCP_NODELAY).
+    /// Adopts a connection on this executor. Sets TCP_NODELAY, so that small responses are sent immediately.
     ///
     /// # Panics
-    /// Outside an executor.
+    /// If called outside an executor.
     pub fn adopt(accepted: Accepted) -> Self {
         // This fails if the connection was already reset, which the first read reports.
         let _ = SockRef::from(&accepted.fd).set_nodelay(true);
@@ -57,7 +58,7 @@ impl Stream {
         Self { stream: RefCell::new(stream), peer: accepted.peer, reading: Cell::new(false), writing: Cell::new(false) }
     }
 
-    /// Connects to `peer`, for at most `limit`.
+    /// Connects to `peer`, and times out after `limit`.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(peer, limit).await.map_err(io::Error::from)?;
         // If the port has no listener, Linux may pick it as the local port and connect the socket to itself. The server
@@ -84,7 +85,7 @@ impl Stream {
         let _ = socket.set_tcp_user_timeout(Some(limit));
     }
 
-    /// The other end.
+    /// The peer's address.
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
@@ -97,7 +98,8 @@ impl Stream {
     /// The number of bytes in the socket's receive buffer.
     pub fn unread(&self) -> usize {
         let mut len: libc::c_int = 0;
-        // SAFETY: the descriptor is open as long as `self`, and FIONREAD writes one int, to a place that lives for the call.
+        // SAFETY: the descriptor is open as long as `self` lives. FIONREAD writes one int through a pointer that is
+        // valid for the call.
         let failed = unsafe { libc::ioctl(self.fd().as_raw_fd(), libc::FIONREAD, &raw mut len) } != 0;
         // FIONREAD does not fail on a working socket.
         if failed { 0 } else { usize::try_from(len).unwrap_or(0) }
@@ -109,7 +111,7 @@ impl Stream {
     /// Safe to cancel.
     ///
     /// # Panics
-    /// If another task reads.
+    /// If another task is already reading.
     pub async fn read(&self, out: &mut Vec<u8>) -> io::Result<usize> {
         let _one = Exclusive::claim(&self.reading, "two tasks read from one connection");
         poll_fn(|cx| {
@@ -138,7 +140,7 @@ impl Stream {
     /// Waits until at least one byte is written, and returns the number written.
     ///
     /// # Panics
-    /// If another task writes, or with nothing to write.
+    /// If another task is already writing, or if `bytes` is empty.
     pub async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         assert!(!bytes.is_empty(), "a write of nothing");
         let _one = Exclusive::claim(&self.writing, "two tasks write to one connection");
@@ -157,7 +159,7 @@ impl Stream {
     /// Shuts down both directions. Waiting tasks wake, and the peer sees the end of the stream after the data written
     /// so far.
     pub fn shutdown(&self) {
-        // The other end may be gone already.
+        // Ignore errors, because the peer may already have disconnected.
         let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Both);
     }
 

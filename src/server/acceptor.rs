@@ -36,15 +36,15 @@ const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The timeout while there is no port to retry.
+/// The timeout that applies while no port has to be retried.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// This server's client addresses, from its line in the configuration. `None` keeps the current address.
 #[derive(Clone, Debug)]
 pub(super) struct ClientPlaces {
-    /// Without TLS.
+    /// The plaintext address.
     pub(super) client: Option<HostPort>,
-    /// With TLS.
+    /// The TLS address.
     pub(super) secure_client: Option<HostPort>,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct Doorman {
 
 struct OpenDoor {
     door: Door,
-    /// Owned by the accepting task, so it is gone once the server stops.
+    /// The accepting task owns the listener, so the listener is dropped when the server stops.
     listener: Weak<Listener>,
     close: Rc<Signal>,
 }
@@ -120,8 +120,9 @@ impl Doorman {
         }
     }
 
-    /// Moves an existing port. It adds no port, because TLS needs more settings than an address. The old port stays
-    /// open until the new one is: a wrong address in a reconfiguration must not lock out this server's clients.
+    /// Moves an existing port. This never adds a port, because TLS needs more settings than an address. The old port
+    /// stays open until the new one is open, so that a wrong address in a reconfiguration cannot lock out this server's
+    /// clients.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
@@ -312,7 +313,7 @@ mod tests {
             self.doorman.move_to(&place, false).await
         }
 
-        /// Whether the port is open. If so, the connection must reach the shard.
+        /// Returns whether the port is open. If it is, also checks that a connection reaches the shard.
         async fn serves(&mut self, host: [u8; 4]) -> bool {
             let Ok(_client) = Stream::connect((host, self.port).into(), LIMIT).await else { return false };
             let mut told = Vec::new();
@@ -331,7 +332,7 @@ mod tests {
         on_executor("port-wrong", || async {
             let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
             for _ in 0..2 {
-                // An address for documentation, which no machine has.
+                // This address is reserved for documentation, so no machine has it.
                 let error = entrance.move_to("192.0.2.1").await.expect_err("not ours");
                 assert!(error.contains("no such address on this machine"), "{error}");
                 assert!(entrance.serves([127, 0, 0, 1]).await);

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use crate::rt::inbox::{Sender, TrySendError};
 use crate::rt::scratch::Scratch;
 
-/// How much is read back at once.
+/// Bytes that are read back from the file at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// Output of a stream's thread. If it ends without [`Piece::End`], it has failed.
+/// Output of a stream's thread. If the output ends without [`Piece::End`], the thread has failed.
 pub(super) enum Piece {
-    /// Sent as they are.
+    /// Bytes that are sent unchanged.
     Bytes(Vec<u8>),
     /// The end of this stream.
     End,
@@ -94,7 +94,7 @@ impl<'a> Backlog<'a> {
         Ok((!bytes.is_empty()).then_some(bytes))
     }
 
-    /// Appends to the file. After an error the file is as it was.
+    /// Appends to the file. An error leaves the file unchanged.
     fn keep(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.file.is_none() {
             self.file = Some(Scratch::new(&self.folder)?);
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
     use crate::rt::inbox;
 
-    /// 0, 1, 2 ... as so many bytes each.
+    /// Yields `count` pieces of `len` bytes. Each piece repeats its own index.
     fn numbers(count: u64, len: usize) -> impl Iterator<Item = Vec<u8>> {
         (0..count).map(move |number| number.to_be_bytes().repeat(len / 8))
     }

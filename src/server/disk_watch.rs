@@ -35,7 +35,8 @@ impl DiskWatch {
 #[derive(Debug)]
 pub(super) struct HangWatch {
     threshold: Duration,
-    /// The last operation with a warning, and after how long it gets the next one.
+    /// The start time of the last operation that caused a warning, and the duration at which it causes the next
+    /// warning.
     told: Option<(u64, Duration)>,
     /// Operations that began before this instant belong to a stall that was counted.
     counted_until: Instant,
@@ -46,7 +47,8 @@ impl HangWatch {
         Self { threshold, told: None, counted_until: Instant::default() }
     }
 
-    /// Logs an operation that is too slow, and again after twice as long. Returns whether it is to be counted.
+    /// Warns if the current operation is too slow, and warns again when its duration has doubled. Returns whether the
+    /// caller should count a slow operation.
     pub(super) fn look(&mut self, disk: &DiskWatch, now: Instant) -> bool {
         let since = disk.since.load(Ordering::Relaxed);
         let lasts = now.since(Instant(since));
@@ -66,7 +68,7 @@ impl HangWatch {
         self.note_slow(Instant(since)..now)
     }
 
-    /// Notes that an operation was slow during `span`. Returns whether it is to be counted.
+    /// Records that an operation was slow during `span`. Returns whether the caller should count it.
     pub(super) fn note_slow(&mut self, span: Range<Instant>) -> bool {
         let is_new = span.start >= self.counted_until;
         self.counted_until = self.counted_until.max(span.end);
@@ -94,7 +96,7 @@ impl SlowOperations {
         took.as_millis() > self.threshold.as_millis()
     }
 
-    /// Called when a batch is durable. Returns when its write began and ended if it was too slow.
+    /// Called when a batch is durable. If the write was too slow, returns its start and end times.
     pub(super) fn written(&mut self, took: Took, through: Zxid) -> Option<Range<Instant>> {
         let (write, sync) = (took.write.unwrap_or_default(), took.sync.unwrap_or_default());
         if !self.is_above(write + sync) {
@@ -123,7 +125,8 @@ impl SlowOperations {
         }
     }
 
-    /// Called when no write is under way. Returns another operation that was too slow: a new segment, epochs or file names.
+    /// Called when no write is in progress. Returns the time span of any other slow operation, such as creating a
+    /// segment, saving epochs or renaming files.
     pub(super) fn settled(&mut self) -> Option<Range<Instant>> {
         let span = self.step.take()?;
         if let Some(unsaid) = self.take_warning() {
@@ -138,7 +141,7 @@ impl SlowOperations {
         Some(span)
     }
 
-    /// The number of slow operations without a warning since the last one, if the next warning is due.
+    /// If a warning is due, returns the number of slow operations that were not logged since the last warning.
     fn take_warning(&mut self) -> Option<u64> {
         let now = clock::now();
         if now < self.quiet_until {
@@ -163,7 +166,7 @@ mod tests {
             write: Some(Duration::from_micros(write)),
             sync: sync.map(Duration::from_micros),
         };
-        // As Apache counts them: 20.9 ms are 20.
+        // Durations are rounded down as in Apache: 20.9 ms counts as 20 ms.
         let cases = [
             (took(300, None), false),
             (took(100, Some(300)), false),

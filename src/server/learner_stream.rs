@@ -26,11 +26,11 @@ const PIECES_AHEAD: usize = 2;
 /// Size of one piece of a snapshot.
 const STATE_PIECE_BYTES: usize = 1 << 20;
 
-/// Most streams at a time. Each needs a thread, some megabytes and one of the executor's 64 inboxes, and every peer that
-/// reaches the quorum port can request one.
+/// Maximum number of concurrent streams. Each needs a thread, a few megabytes and one of the executor's 64 inboxes. Any
+/// peer that reaches the quorum port can request a stream.
 const STREAMS_MAX: usize = 32;
 
-/// A learner of this rank gets a stream only while fewer than this many are running.
+/// A learner of this rank gets a stream only while the number of running streams is below the returned limit.
 const fn streams_max(rank: LearnerRank) -> usize {
     match rank {
         LearnerRank::Voter => STREAMS_MAX,
@@ -99,7 +99,7 @@ impl LearnerStream {
         Self { pieces, count }
     }
 
-    /// The next pieces.
+    /// Waits for the next piece and appends it to `pieces`.
     ///
     /// # Errors
     /// If the thread has failed.

@@ -18,7 +18,7 @@ use super::disk_watch::{DiskWatch, SlowOperations};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
 
-/// Commands taken in one go.
+/// Maximum number of commands taken from the inbox at a time.
 const INBOX_TAKE_MAX: usize = 64;
 
 /// Minimum sleep between the slices of a snapshot or purge, unless there is a batch to write. Threads on the same core
@@ -28,7 +28,7 @@ const SLICE_PAUSE: Duration = Duration::from_micros(100);
 /// Why the thread ended.
 #[derive(Debug)]
 pub(super) enum Ended {
-    /// On request.
+    /// The thread was asked to stop.
     Closed,
     /// The disk failed or returned corrupted data.
     Failed(StorageError),
@@ -50,7 +50,7 @@ pub(super) fn run(
     let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut completions = Vec::new();
     loop {
-        // This call also makes the next command ring the doorbell. If the replica exited without a command, exit as abruptly.
+        // After this call, the next command wakes the thread. If the replica exited without a command, exit at once.
         let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {
@@ -94,7 +94,7 @@ pub(super) fn run(
         {
             reporter.send(LogMessage::SlowDisk(span));
         }
-        // A batch that arrived meanwhile has already rung the doorbell.
+        // Do not pause if a batch arrived meanwhile: its wake-up has already been sent.
         if core.is_quiet()
             && inbox.is_empty()
             && let Some(rest) = core.rest()

@@ -42,7 +42,7 @@ pub(super) enum LogMessage {
     Configured,
     /// The configurations could not be saved. The reason was logged.
     ConfigureFailed,
-    /// A disk operation lasted from the first to the second instant, which exceeds the warning threshold.
+    /// A disk operation exceeded the warning threshold. The range holds its start and end times.
     SlowDisk(Range<Instant>),
     /// The disk failed. Pending records will never become durable.
     Failed,

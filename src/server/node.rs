@@ -118,7 +118,7 @@ pub struct Server {
     to_replica: Sender<ToReplicaInbox>,
     has_failed: Arc<AtomicBool>,
     log: thread::JoinHandle<Ended>,
-    /// The replica's and the shards'.
+    /// The executors of the replica and the shards.
     executors: Vec<JoinHandle>,
 }
 
@@ -432,7 +432,7 @@ impl Server {
         let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox };
         if let Err(error) = spawn_executors(options, hosting, parts, &senders, &mut server.executors) {
             senders.abort();
-            // The start error is the cause of any other failure.
+            // Ignore this result: any other failure is a consequence of the start error.
             let _ = server.wait();
             return Err(error);
         }
@@ -449,7 +449,7 @@ impl Server {
         self.secure_address
     }
 
-    /// Whether its files bypass the page cache.
+    /// Whether the server's files bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.is_direct
     }

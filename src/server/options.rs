@@ -23,7 +23,7 @@ use crate::zab::HistoryOptions;
 /// Options of a complete server.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where clients connect; `None`: by TLS only.
+    /// The plaintext client address. With `None`, clients can only connect by TLS.
     pub listen: Option<SocketAddr>,
     /// Where clients connect by TLS (`secureClientPort`); needs [`ShardOptions::tls`].
     pub secure_listen: Option<SocketAddr>,
@@ -31,7 +31,7 @@ pub struct Options {
     pub listen_backlog: u32,
     /// Where snapshots are kept.
     pub snapshot_folder: PathBuf,
-    /// Where the log is kept; may be the same.
+    /// Where the log is kept. This may be the snapshot folder.
     pub log_folder: PathBuf,
     /// Random id for a new log in an empty folder.
     pub log_id: u64,
@@ -62,7 +62,7 @@ pub struct Options {
     pub tree: tree::Options,
     /// Ensemble options; `None` for a standalone server.
     pub ensemble: Option<EnsembleOptions>,
-    /// Fail the n-th write or sync of the disk: for tests of real processes only.
+    /// Makes the n-th disk write or sync fail. Only for tests that run real processes.
     pub fault: Option<crate::rt::faulty::Fault>,
 }
 
@@ -150,7 +150,7 @@ pub trait ConfigStore: fmt::Debug + Send + Sync {
 }
 
 impl EnsembleOptions {
-    /// With Apache's defaults, and `tickTime` 2000, `initLimit` 10, `syncLimit` 5.
+    /// Uses Apache's defaults, with `tickTime` 2000, `initLimit` 10 and `syncLimit` 5.
     pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
         let replica = replica::EnsembleOptions {
             my_id,
@@ -185,14 +185,15 @@ pub struct PeerOptions {
     pub my_id: ServerId,
     /// All servers and their addresses.
     pub membership: Arc<Membership>,
-    /// This server and its addresses, also if `membership` does not name it: it is about to join, or was removed.
+    /// This server and its addresses. They are needed even if `membership` omits the server because it is about to join
+    /// or was removed.
     pub own: Option<Member>,
-    /// A newer configuration that was proposed before the last stop, as in [`replica::EnsembleOptions`]: its members are needed
-    /// to complete it.
+    /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. Its
+    /// members are needed to complete the reconfiguration.
     pub last_seen: Option<Arc<Membership>>,
     /// Listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured ones.
     pub listen_on_all: bool,
-    /// Members may have several addresses, and all servers understand that (`multiAddress.enabled`).
+    /// Whether members may have several addresses, which all servers must support (`multiAddress.enabled`).
     pub multi_address: bool,
     /// Attempts to open the election port (`electionPortBindRetry`), a second apart; 0: no limit.
     pub bind_tries_max: u32,
@@ -209,7 +210,7 @@ pub struct PeerOptions {
 }
 
 impl PeerOptions {
-    /// With Apache's defaults, and `tickTime` 2000, `initLimit` 10, `syncLimit` 5.
+    /// Uses Apache's defaults, with `tickTime` 2000, `initLimit` 10 and `syncLimit` 5.
     pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
         Self {
             my_id,
@@ -238,10 +239,10 @@ pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 /// Apache's default for `jute.maxbuffer`.
 pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
 
-/// Bytes of requests that may wait for the disk over the whole server, if there is enough memory.
+/// Server-wide limit on the bytes of requests that wait for the disk, if there is enough memory.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
 
-/// Requests that wait for the disk may use the memory divided by this number. Unsent responses may use the same amount.
+/// Requests that wait for the disk may use this fraction (1/n) of the memory. Unsent responses may use the same amount.
 const WAITING_MEMORY_PART: u64 = 8;
 
 fn memory_for_waiting() -> usize {
@@ -299,7 +300,7 @@ pub struct ShardOptions {
     pub sessionless_timeout: Duration,
     /// Whether clients may connect while this server leads (`leaderServes`).
     pub leader_serves: bool,
-    /// Milliseconds of a tick.
+    /// The length of a tick in milliseconds.
     pub tick_ms: u32,
     /// How long closing a connection or stopping the server may take.
     pub drain_timeout: Duration,

@@ -36,7 +36,7 @@ pub(super) struct Recovered {
     pub(super) core: LogCore,
     pub(super) epochs: Epochs,
     pub(super) history: Vec<(Zxid, Bytes)>,
-    /// Replayed from the log.
+    /// Transactions replayed from the log.
     pub(super) transactions: u64,
     /// Size of the loaded snapshot in bytes.
     pub(super) snapshot_len: u64,

@@ -97,7 +97,7 @@ fn expect_end(mut stream: &TcpStream) {
     }
 }
 
-/// The answer to a four-letter word.
+/// Sends a four-letter command and returns its output.
 fn ask(server: &Server, word: &str) -> String {
     let mut stream = TcpStream::connect(server.address()).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
@@ -223,7 +223,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     assert_eq!(header(&receive(&eager)).xid, Xid(2));
     expect_end(&eager);
 
-    // It still exists, and no request after the close was executed.
+    // The znode still exists, so no request after the close was executed.
     let third = connect(&server);
     let mut out = Vec::new();
     put_get(&mut out, 1);
@@ -260,7 +260,7 @@ fn the_operator_is_told_how_long_everything_took() {
         };
         (1..=GETS).for_each(|xid| put_read(&mut out, xid, OpCode::GET_DATA, "/"));
         (GETS + 1..=GETS + SETS).for_each(|xid| put_set(&mut out, xid));
-        // Behind the writes: answered with them.
+        // These requests follow the writes, so they are answered together with them.
         put_read(&mut out, GETS + SETS + 1, OpCode::GET_DATA, "/");
         put_request(&mut out, Xid::PING.0, OpCode::PING, |_| ());
         put_read(&mut out, GETS + SETS + 2, OpCode::EXISTS, "/none");
@@ -362,8 +362,8 @@ fn watched(folder: &std::path::Path) -> Options {
     options
 }
 
-/// Only one request may wait for the disk. Each is then written alone, and all are answered in order. Reads that need
-/// not queue continue.
+/// Only one request at a time may wait for the disk. So each write is logged alone, and all are answered in order.
+/// Reads that can be answered at once continue.
 #[test]
 fn what_waits_for_the_disk_is_bounded_over_all_connections() {
     const CLIENTS: usize = 4;
@@ -388,7 +388,7 @@ fn what_waits_for_the_disk_is_bounded_over_all_connections() {
         put_get(&mut out, xid);
         (&reader).write_all(&out).expect("sent");
         let answer = loop {
-            // Its watches fire, too.
+            // Skip the events of the reader's watches.
             let header = header(&receive(&reader));
             if header.xid != Xid(-1) {
                 break header;
@@ -412,7 +412,7 @@ fn what_waits_for_the_disk_is_bounded_over_all_connections() {
     server.stop();
 }
 
-/// A client may send far more requests than the kernel's buffers hold before it takes the first answer.
+/// A client may send far more requests than the kernel's buffers hold before it reads the first response.
 #[test]
 fn requests_are_read_while_answers_wait() {
     const REQUESTS: i32 = 100_000;
@@ -439,8 +439,8 @@ fn requests_are_read_while_answers_wait() {
     server.stop();
 }
 
-/// A server whose clients may leave two megabytes with it in all, and so much data in its root; a client, and the request with which it
-/// wrote that.
+/// Starts a server that holds at most 2 MiB of unsent responses, and writes `data` bytes to its root. Also returns the
+/// client and the encoded write request.
 fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream, Vec<u8>) {
     let mut options = watched(folder);
     options.shard.held_bytes_max = 2 << 20;
@@ -454,7 +454,8 @@ fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream,
     (server, client, out)
 }
 
-/// Clients that ask and do not listen hold so much together and no more: the one that holds the most is closed, others are served.
+/// Clients that send requests but read no responses share one memory limit. The connection with the largest backlog is
+/// closed, and the others are served.
 #[test]
 fn answers_that_nobody_takes_are_bounded_over_all_connections() {
     const DATA: usize = 900_000;
@@ -486,7 +487,7 @@ fn answers_that_nobody_takes_are_bounded_over_all_connections() {
     server.stop();
 }
 
-/// Makes `/a` with so many children.
+/// Creates `/a` with the given number of children.
 fn grow(client: &TcpStream, children: usize) {
     let create = |path: String| {
         let request = CreateRequest { path: path.into(), data: None, acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
@@ -519,7 +520,7 @@ fn requests_that_are_looked_for_together_are_answered_one_by_one() {
                 let request = SetDataRequest { path: path.as_str().into(), data: Some(b"new"), version: 0 };
                 put_request(&mut out, xid, OpCode::SET_DATA, |out| request.encode(out));
             }
-            // What the last one has written.
+            // Read the znode that the previous request wrote.
             1 => {
                 let path = format!("/a/{}", xid - 1);
                 put_request(&mut out, xid, OpCode::GET_DATA, |out| {
@@ -551,7 +552,7 @@ fn requests_that_are_looked_for_together_are_answered_one_by_one() {
     server.stop();
 }
 
-/// Requests that take long and are sent in a breath, by one client: the others of its shard are served between them.
+/// One client pipelines many slow requests. The other clients of its shard are served between them.
 #[test]
 fn long_requests_of_one_client_let_the_others_in() {
     const ASKED: i32 = 10_000;
@@ -575,8 +576,8 @@ fn long_requests_of_one_client_let_the_others_in() {
     server.stop();
 }
 
-/// The same after a write. If the shard answered all queued reads as soon as the write completes, they would starve
-/// other clients. The reads see earlier writes, but no later ones.
+/// The same test, with the slow reads queued after a write. If the shard answered all queued reads as soon as the write
+/// completes, they would starve other clients. The reads see earlier writes, but no later ones.
 #[test]
 fn long_requests_behind_writes_have_their_turn_and_their_order() {
     const ROUNDS: i32 = 50;
@@ -604,13 +605,13 @@ fn long_requests_behind_writes_have_their_turn_and_their_order() {
         assert_eq!(header(&receive(&clients[0])).xid, Xid(round), "the write");
         let read = receive(&clients[0]);
         let (found, due) = (String::from_utf8_lossy(&read), format!("round {round}"));
-        // A further digit would belong to a later round.
+        // Check that no digit follows: "round 1" must not match "round 10".
         let at = found.find(&due).unwrap_or_else(|| panic!("not {due}: {found:?}"));
         assert!(!read[at + due.len()].is_ascii_digit() && header(&read).xid == Xid(round), "{found:?}");
     }
     for client in &clients[1..] {
         for round in 0..3 * ROUNDS {
-            // Its watch may fire in between.
+            // Skip watch events, which may arrive between the responses.
             let xid = std::iter::repeat_with(|| header(&receive(client)).xid).find(|xid| *xid != Xid::NOTIFICATION);
             assert_eq!(xid, Some(Xid(round / 3)));
         }
@@ -618,7 +619,7 @@ fn long_requests_behind_writes_have_their_turn_and_their_order() {
     server.stop();
 }
 
-/// A client that always has more to be read: the others of its shard are read from, too.
+/// While one client sends without pause, the shard still reads from its other clients.
 #[test]
 fn a_client_that_never_stops_sending_lets_the_others_in() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -627,7 +628,7 @@ fn a_client_that_never_stops_sending_lets_the_others_in() {
     let mut flood = Vec::new();
     let request = PathWatchRequest { path: format!("/{}", "y".repeat(1_000_000)).into(), watch: false };
     put_request(&mut flood, 1, OpCode::EXISTS, |out| request.encode(out));
-    // Until the server ends.
+    // This client sends until the server stops.
     let flooding = thread::spawn(move || while (&greedy).write_all(&flood).is_ok() {});
     for xid in 1..=100 {
         let mut out = Vec::new();
@@ -651,7 +652,7 @@ fn answers_behind_writes_are_made_as_they_are_taken() {
     let folder = tempfile::tempdir().expect("a folder");
     let (server, client, out) = with_large_root(folder.path(), DATA);
     let greedy: Vec<_> = (0..GREEDY).map(|_| connect(&server)).collect();
-    // They wait for this one together.
+    // The requests of all greedy clients queue up after this write.
     (&client).write_all(&out).expect("sent");
     let mut out = Vec::new();
     put_request(&mut out, 1, OpCode::SYNC, |out| out.put_ustring("/"));
@@ -659,14 +660,14 @@ fn answers_behind_writes_are_made_as_they_are_taken() {
     (2..2 + READS).for_each(|xid| put_request(&mut out, xid, OpCode::GET_DATA, |out| request.encode(out)));
     greedy.iter().for_each(|mut stream| stream.write_all(&out).expect("sent"));
     assert_eq!(header(&receive(&client)).err, ErrorCode::OK);
-    // There is no such line before the first answer.
+    // `mntr` omits this key until the first response.
     let made = || monitor(&server).get("zk_op_getData_latency_cnt").map_or(0, |count| *count as u64);
     let asked = GREEDY as u64 * u64::from(READS.unsigned_abs());
     let begin = std::time::Instant::now();
     while made() < GREEDY as u64 {
         assert!(begin.elapsed() < PATIENCE, "they are not answered");
     }
-    // Each look is a turn of the shard, in which it could make more.
+    // Each `mntr` gives the shard a turn in which it could produce more responses.
     let most = (0..200).map(|_| made()).max().expect("some looks");
     assert!(most < asked / 2, "{most} of {asked} answers were made for clients that take none");
     server.stop();
@@ -757,7 +758,7 @@ fn a_new_leader_stands_at_the_start_of_its_epoch() {
     stream.write_all(b"srvr").expect("sent");
     let mut told = String::new();
     stream.read_to_string(&mut told).expect("an answer");
-    // When the last member has joined, the leader proposes one transaction: the key of the sessions' passwords.
+    // When the last member has joined, the leader proposes one transaction, which sets the key for session passwords.
     let shown = |zxid, sizes| {
         told.contains(&format!(
             "Zxid: 0x10000000{zxid}\nMode: leader\nNode count: 5\nProposal sizes last/min/max: {sizes}\n"
@@ -771,7 +772,7 @@ fn a_new_leader_stands_at_the_start_of_its_epoch() {
 fn a_part_that_panics_ends_the_server() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
-    // Somewhere among the writes that prepare the log and those that clients cause.
+    // The panic hits one of the disk writes that prepare the log or that clients cause.
     options.fault = Some("panic:20".parse().expect("a fault"));
     let server = Server::start(options).expect("starts");
     // The server may stop at any moment. It must report that, and not leave the caller waiting.

@@ -11,7 +11,7 @@ use crate::ids::{SessionId, Zxid};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
     entries: VecDeque<Entry>,
-    /// Entries up to here are forgotten.
+    /// Entries up to this zxid have been dropped.
     forgotten: Zxid,
 }
 

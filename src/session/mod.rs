@@ -52,7 +52,7 @@ impl Owner {
         Self(Self::LEARNER | link as u64)
     }
 
-    /// The link, if it is a learner's.
+    /// The learner's link, or `None` if the owner is not a learner.
     pub const fn as_learner(self) -> Option<u32> {
         if self.0 >> 32 == Self::LEARNER >> 32 { Some(self.0 as u32) } else { None }
     }
@@ -79,7 +79,7 @@ struct Session {
     closing: bool,
     /// On a learner: the client was active since the last report.
     touched: bool,
-    /// When it expires, rounded up to a bucket; see [`ExpiryQueue`].
+    /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
     /// The bucket that holds the session, never later than `expires`. [`UNFILED`] on a learner.
     filed: u64,
@@ -96,7 +96,7 @@ const UNFILED: u64 = 0;
 pub struct SessionInfo {
     /// The session id.
     pub session: SessionId,
-    /// The timeout it was created with.
+    /// The timeout that the session was created with.
     pub timeout_ms: i32,
     /// The owning connection.
     pub owner: Option<Owner>,
@@ -135,7 +135,7 @@ pub enum Duty {
     Learner,
 }
 
-/// Apache's sentinel for "this is a container": never the id of a session.
+/// Apache's `ephemeralOwner` value for container znodes. It is never used as a session id.
 const CONTAINER_OWNER: i64 = i64::MIN;
 
 /// The first session id of a server that starts now: its own id in the top byte, the time below, zeros at the end
@@ -150,7 +150,7 @@ pub const fn first_id(server: ServerId, now: WallTime) -> SessionId {
 
 /// Clamps the requested timeout to the server's bounds.
 pub const fn negotiate(asked_ms: i32, min_ms: i32, max_ms: i32) -> i32 {
-    // The order matters where an operator has set the bounds the wrong way round: Apache lets the maximum win.
+    // The order matters if the configured minimum exceeds the maximum. As in Apache, the maximum then wins.
     let at_least = if asked_ms < min_ms { min_ms } else { asked_ms };
     if at_least > max_ms { max_ms } else { at_least }
 }
@@ -469,7 +469,7 @@ impl Sessions {
         }
     }
 
-    /// The timeout that it was created with, in milliseconds.
+    /// The timeout that the session was created with, in milliseconds.
     pub fn timeout_ms(&self, id: SessionId) -> Option<i32> {
         Some(self.by_id.get(&id)?.timeout_ms)
     }
@@ -506,13 +506,13 @@ impl Sessions {
         self.queue.next_due()
     }
 
-    /// All sessions with the timeouts that they were created with, as a snapshot keeps them. In no particular order, but the
-    /// same for the same history.
+    /// All sessions with their original timeouts, as stored in a snapshot. The order is unspecified, but the same
+    /// history yields the same order.
     pub fn iter(&self) -> impl Iterator<Item = (SessionId, i32)> {
         self.by_id.iter().map(|(id, session)| (*id, session.timeout_ms))
     }
 
-    /// What `dump` shows: every session, by expiry and then by id.
+    /// All sessions for the `dump` command, sorted by expiry and then by id.
     pub fn dump(&self) -> Vec<SessionInfo> {
         let mut all: Vec<SessionInfo> = self
             .by_id

@@ -4,12 +4,13 @@
 //! `java.util.Random` seeded with the id and a constant. Ids are consecutive and appear in the stat of every ephemeral,
 //! so any client can take over and close another's session.
 //!
-//! Therefore the members of an ensemble share a random key ([`SessionKey`]) while all of them can use it, and the ids of new sessions name its
-//! generation. Such a session has a password derived from the key and the id. All other sessions have Apache's, so sessions from before
-//! an upgrade continue.
+//! Therefore the members of an ensemble share a random key ([`SessionKey`]), as long as all of them support it. The id
+//! of a new session encodes the key's generation, and its password is derived from the key and the id. All other
+//! sessions use Apache's password, so sessions from before an upgrade stay valid.
 //!
-//! When a server joins that does not know the key, the leader withdraws it. Then its sessions accept both passwords, and clients receive
-//! Apache's the next time that they connect. Later the next generation is used for new sessions.
+//! When a server that does not know the key joins, the leader withdraws the key. Sessions created with the key then
+//! accept both passwords, and their clients receive Apache's password when they next connect. Later, new sessions use
+//! the next key generation.
 
 use sha2::{Digest, Sha256};
 
@@ -62,7 +63,8 @@ impl Passwords {
         }
     }
 
-    /// Whether `given` is right. A client may have received the session's password before the key was withdrawn, or after.
+    /// Whether `given` is a valid password for the session. After the key is withdrawn, both passwords are valid,
+    /// because the client may have received either.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
         match self.0 {
             Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),
@@ -74,7 +76,7 @@ impl Passwords {
     }
 }
 
-/// Whether only the password derived from the key is right.
+/// Whether the session accepts only the password derived from the key.
 fn is_protected_by(key: &SessionKey, session: SessionId) -> bool {
     key.stage == KeyStage::InUse && generation_of(session) == Some(key.generation)
 }
@@ -91,7 +93,7 @@ const MARK_MASK: u64 = 0b11 << 54;
 /// Position of the six generation bits.
 const GENERATION_SHIFT: u32 = 48;
 
-/// The generation of the key that was in use when this id was chosen; none for all other ids.
+/// The key generation that was in use when this id was allocated, or `None` if the id encodes no generation.
 pub const fn generation_of(session: SessionId) -> Option<u8> {
     let id = session.0.cast_unsigned();
     if id & MARK_MASK == MARK { Some((id >> GENERATION_SHIFT) as u8 & 0x3F) } else { None }
@@ -178,7 +180,7 @@ mod tests {
         assert!(!passwords.accept(session, &password(session)));
         assert!(!passwords.accept(SessionId(session.0 + 1), &told));
         assert_ne!(told, Passwords(Some(SessionKey { secret: [8; 16], ..KEY })).of(session));
-        // Sessions from before the key have Apache's.
+        // Sessions created before the key use Apache's password.
         let older = first_id(ServerId(3), WallTime(1_798_000_000_000));
         assert_eq!(passwords.of(older), password(older));
         assert!(passwords.accept(older, &password(older)));

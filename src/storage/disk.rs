@@ -69,9 +69,9 @@ pub enum Operation {
     Write {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
-        /// The bytes; its whole length is written. Comes back with the completion.
+        /// The bytes to write. The whole buffer is written, and returned with the completion.
         block: BlockBuf,
-        /// Write and sync as one (linked fdatasync, or DSYNC: the disk's choice).
+        /// Whether to write and sync in one operation. The disk chooses between a linked fdatasync and DSYNC.
         durable: bool,
     },
     /// Make everything written to the file so far durable.
@@ -146,7 +146,7 @@ pub trait Disk: Send {
     fn read(&mut self, file: FileId, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
     /// Renames a file within the directory, replacing any existing target.
     fn rename(&mut self, source: &str, target: &str) -> Result<(), DiskError>;
-    /// Removes; open files stay usable until closed.
+    /// Removes a file. Open handles stay usable until they are closed.
     fn remove(&mut self, name: &str) -> Result<(), DiskError>;
     /// Makes file creations, renames and removals durable.
     fn sync_directory(&mut self) -> Result<(), DiskError>;
@@ -154,11 +154,11 @@ pub trait Disk: Send {
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError>;
     /// Like `submit`, for a directory operation. Both count toward the same limit.
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError>;
-    /// Collects completed operations into `done`. With `block`, waits for a completion or for the disk's doorbell,
-    /// which signals new work. Does not wait if nothing is in flight and there is no doorbell.
+    /// Collects completed operations into `done`. With `block`, waits for a completion or for a wake-up signal that
+    /// announces new work (the doorbell). Does not wait if nothing is in flight and the disk has no such signal.
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError>;
-    /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. A completion or
-    /// the doorbell ends the sleep and stays pending for [`Disk::wait`]. A disk without a clock does not sleep.
+    /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. A completion or a
+    /// wake-up signal ends the sleep and stays pending for [`Disk::wait`]. A disk without a clock does not sleep.
     fn pause(&mut self, limit: Duration) {
         let _ = limit;
     }

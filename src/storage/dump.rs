@@ -230,7 +230,7 @@ pub fn snapshot(disk: &mut dyn Disk, zxid: Zxid, show: &mut dyn FnMut(SnapshotIt
     result
 }
 
-/// Damage is an item; only a failing disk is an error.
+/// Reports corruption as an item. Only a disk failure is returned as an error.
 fn damaged(error: StorageError, show: &mut dyn FnMut(SnapshotItem<'_>)) -> Result<bool, StorageError> {
     match error {
         StorageError::Damaged { offset, what, .. } => {
@@ -241,8 +241,8 @@ fn damaged(error: StorageError, show: &mut dyn FnMut(SnapshotItem<'_>)) -> Resul
     }
 }
 
-/// Fuzzing entry point: runs every segment and snapshot reader on `bytes`. It only matters that they return. The result
-/// depends on all of them, so that none is optimized away.
+/// Fuzzing entry point: runs every segment and snapshot reader on `bytes`, to check that none panics or hangs. The
+/// result depends on every reader, so that none is optimized away.
 pub fn fuzz(bytes: &[u8]) -> u64 {
     use super::sim_disk::SimDisk;
     let mut seen = 0_u64;

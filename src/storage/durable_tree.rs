@@ -57,7 +57,8 @@ pub enum OperationError {
     /// The znode has children.
     #[error("{0} has children")]
     NotEmpty(String),
-    /// The parent belongs to a session of a server that used this directory. It would take its children with it.
+    /// The parent is an ephemeral znode, left by a server that used this directory. Children would be lost when its
+    /// session ends.
     #[error("an ephemeral znode cannot have children")]
     EphemeralParent,
     /// A new znode was given a negative version. To clients, -1 means any version.
@@ -201,7 +202,7 @@ impl DurableTree {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Creates a znode that has `version` from the start; its parent must exist.
+    /// Creates a znode with the initial version `version`. Its parent must exist.
     ///
     /// # Errors
     /// See [`OperationError`]. Durability is guaranteed only on success.
@@ -508,7 +509,7 @@ mod tests {
         disk.fail_sync(1);
         assert!(matches!(storage.create("/b", b"", 0), Err(OperationError::Failed(_))));
         assert!(matches!(storage.create("/c", b"", 0), Err(OperationError::Failed(_))));
-        // No answer shows the znode that may not be durable.
+        // No read returns the znode, because it may not be durable.
         assert!(matches!(storage.get("/b"), Err(OperationError::Failed(_))));
         assert!(matches!(storage.children("/"), Err(OperationError::Failed(_))));
         assert!(matches!(storage.create("/b", b"", 0), Err(OperationError::Failed(_))));

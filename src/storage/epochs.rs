@@ -18,11 +18,12 @@
 //!     20    4  CRC32 of everything before it; in version 3 at offset 24
 //! ```
 //!
-//! A mark says that the rest of the directory may be incomplete. Bit 0: the history is in doubt ([`Epochs::in_doubt`]). A file with an unknown
-//! mark cannot be read. If the two files differ, a mark in either counts, because it is harmless to prove a history twice.
+//! A mark is a flag that says that the rest of the directory may be incomplete. Bit 0 means that the history is in
+//! doubt ([`Epochs::in_doubt`]). A file with an unknown mark is rejected. If the two files differ, a mark in either one
+//! counts, because verifying a history again is harmless.
 //!
-//! A third file has the id of the history ([`HistoryId`]). It is replaced before the epochs that change with it. If it is damaged or
-//! missing, the id is unknown, and whole states are compared before one replaces the other.
+//! A third file holds the history id ([`HistoryId`]). If the id and the epochs change together, this file is written
+//! first. If it is damaged or missing, the id is unknown, and whole states are compared before one replaces the other.
 //!
 //! ```text
 //! epochs.history: offset size

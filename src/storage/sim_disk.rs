@@ -66,7 +66,7 @@ struct UnderWay {
 enum Work {
     File(FileId, Operation),
     Remove(String),
-    /// Syncs only this many directory changes: those that were complete at submission.
+    /// Syncs only the directory changes that were complete at submission. The value is their number.
     SyncNames(u64),
 }
 
@@ -142,7 +142,7 @@ struct Inode {
     synced: Sparse,
     /// Sector numbers that differ, or may differ, from the medium.
     dirty: Vec<usize>,
-    /// Bytes before this offset may have been written, even if only with zeros, since the file was created or loaded.
+    /// The end of the range that may have been written since the file was created or loaded. Writes of zeros count too.
     written: usize,
 }
 
@@ -169,7 +169,7 @@ impl Inode {
     /// The bytes after a power failure.
     fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
-        // All, none or some of the sectors: the extremes are as likely as the rest.
+        // Keep all, none or some of the sectors. "All" and "none" are as likely as the partial outcomes.
         let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
         if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
             bytes.resize(self.bytes.len());
@@ -253,7 +253,7 @@ impl SimDisk {
         self.device().is_cut()
     }
 
-    /// The disk after a power failure now. Different seeds give different outcomes for what was not synced.
+    /// The disk as it would be if the power failed now. The seed decides which unsynced changes survive.
     pub fn crash_image(&self, seed: u64) -> Self {
         let device = self.device();
         let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
@@ -325,7 +325,7 @@ impl SimDisk {
         device.fail_write = Some(device.writes + n);
     }
 
-    /// Makes the `n`-th sync from now on fail, a durable write counted as one (1: the next).
+    /// Makes the `n`-th sync from now on fail (1: the next). A durable write counts as a sync.
     pub fn fail_sync(&self, n: u64) {
         let mut device = self.device();
         device.fail_sync = Some(device.syncs + n);
@@ -369,7 +369,7 @@ impl Device {
         self.cut_after.is_some_and(|after| self.operations >= after)
     }
 
-    /// Counts an operation; an error if the power is off.
+    /// Counts an operation. Fails if the power is off.
     fn begin(&mut self, operation: &'static str, file: &str, offset: u64) -> Result<(), DiskError> {
         if self.is_cut() {
             return Err(failed(operation, file, offset, "the power is off"));
@@ -462,7 +462,7 @@ impl Device {
             Operation::Write { offset, block, durable } => {
                 let begun = self.begin(if *durable { "write-durable" } else { "write" }, &name, *offset);
                 if begun.is_err() {
-                    // It was submitted while the power was on.
+                    // The write was submitted before the power cut, so it may reach the medium.
                     self.interrupted.push((inode, *offset, block.bytes().to_vec()));
                 }
                 begun?;

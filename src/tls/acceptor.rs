@@ -17,7 +17,7 @@ use super::error::TlsError;
 use super::keys::Keys;
 use super::trust::Trust;
 
-/// Blocks that one key encrypts in TLS 1.2.
+/// Maximum number of AES blocks that one key may encrypt in TLS 1.2.
 pub(super) const KEY_BLOCKS_MAX: u64 = 1 << 34;
 
 /// Whether clients are asked for a certificate (`ssl.clientAuth`).
@@ -83,7 +83,7 @@ fn unlimited(suite: &Tls12CipherSuite) -> SupportedCipherSuite {
     SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg })))
 }
 
-/// The cipher suites by the names that Java gives them; the strongest first.
+/// The Java names of the cipher suites, strongest first.
 pub fn cipher_suites() -> Vec<String> {
     offered_suites().iter().map(suite_name).collect()
 }
@@ -98,7 +98,7 @@ fn served_provider() -> CryptoProvider {
     CryptoProvider { cipher_suites: offered_suites().to_vec(), ..ring::default_provider() }
 }
 
-/// `provider` with only these cipher suites, if any are named.
+/// Restricts `provider` to the named cipher suites, if any are given.
 pub(super) fn limited_provider(
     mut provider: CryptoProvider,
     suites: Option<&[String]>,

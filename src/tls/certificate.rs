@@ -10,7 +10,7 @@ const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
-/// The last second that a certificate can name.
+/// The latest time that a certificate can express, in Unix time.
 const FOREVER: i64 = 253_402_300_799;
 
 /// The fields of a certificate, borrowed from its encoding.
@@ -26,15 +26,15 @@ pub struct Certificate<'a> {
     pub subject: &'a [u8],
     /// The first and last second of validity, in Unix time.
     pub valid: (i64, i64),
-    /// The key with its algorithm, as a whole sequence.
+    /// The public key and its algorithm, as a complete DER sequence.
     pub key_info: &'a [u8],
-    /// The key's algorithm, without the head of its sequence.
+    /// The key's algorithm, without the tag and length of its sequence.
     pub key_algorithm: &'a [u8],
     /// The key.
     pub key: &'a [u8],
     /// The CA flag of the basic constraints; `None` without that extension.
     pub is_authority: Option<bool>,
-    /// The signature's algorithm, without the head of its sequence.
+    /// The signature's algorithm, without the tag and length of its sequence.
     pub signature_algorithm: &'a [u8],
     /// The signature.
     pub signature: &'a [u8],
@@ -97,7 +97,7 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether it may sign certificates: it has the CA flag, or its version has no extensions.
+    /// Whether this certificate may sign others: it has the CA flag, or its version does not support extensions.
     pub fn may_sign(&self) -> bool {
         self.is_authority == Some(true) || self.version < 3
     }
@@ -145,7 +145,7 @@ fn basic_constraints(mut extensions: Der<'_>) -> Result<Option<bool>, DerError> 
     Ok(found)
 }
 
-/// An instant in seconds since 1970 (RFC 5280, 4.1.2.5).
+/// Parses a time into seconds since 1970 (RFC 5280, 4.1.2.5).
 fn seconds(item: Item<'_>) -> Result<i64, DerError> {
     const WRONG: DerError = DerError("invalid date");
     let digits = item.body.strip_suffix(b"Z").ok_or(WRONG)?;
@@ -162,13 +162,13 @@ fn seconds(item: Item<'_>) -> Result<i64, DerError> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return Err(WRONG);
     }
-    // Days of the proleptic Gregorian calendar, the year beginning in March, so that the leap day is its last.
+    // Count days in the proleptic Gregorian calendar. Years start in March, so the leap day comes last.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 719_469;
     Ok((days * 86_400 + hour * 3600 + minute * 60 + second).min(FOREVER))
 }
 
-/// The kinds of attributes that RFC 2253 names; Java writes all others as numbers.
+/// The attribute types that have a keyword in RFC 2253. Java prints all others as numeric object identifiers.
 const KEYWORDS: &[(&[u8], &str)] = &[
     (COMMON_NAME, "CN"),
     (&[0x55, 4, 6], "C"),
@@ -181,7 +181,7 @@ const KEYWORDS: &[(&[u8], &str)] = &[
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
 ];
 
-/// A name as Java writes it: the last part first.
+/// Formats a distinguished name as Java does, with the last component first.
 pub fn rfc_2253(name: &[u8]) -> Result<String, DerError> {
     let mut parts = Der(name).sequence()?;
     let mut texts = Vec::new();

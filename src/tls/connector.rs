@@ -22,12 +22,12 @@ use super::error::TlsError;
 use super::keys::Keys;
 use super::trust::Trust;
 
-/// Whether a server's certificate must have the name by which the client reaches it.
+/// Whether a server's certificate must match the host name that the client connects to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HostNames {
     /// The name must match.
     Checked,
-    /// Every name will do (`ssl.hostnameVerification=false`).
+    /// Any name is accepted (`ssl.hostnameVerification=false`).
     Ignored,
 }
 

@@ -23,11 +23,11 @@ pub mod tag {
     pub const BMP_STRING: u8 = 0x1e;
     pub const SEQUENCE: u8 = 0x30;
     pub const SET: u8 = 0x31;
-    /// `[n]` that holds other items.
+    /// The context-specific tag `[n]` of an item that holds other items.
     pub const fn context(number: u8) -> u8 {
         0xa0 | number
     }
-    /// `[n]` that holds bytes.
+    /// The context-specific tag `[n]` of an item that holds bytes.
     pub const fn context_primitive(number: u8) -> u8 {
         0x80 | number
     }
@@ -61,7 +61,7 @@ impl<'a> Item<'a> {
 pub struct Der<'a>(pub &'a [u8]);
 
 impl<'a> Der<'a> {
-    /// Whether none is left.
+    /// Whether all items have been read.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -94,13 +94,13 @@ impl<'a> Der<'a> {
         Ok(item)
     }
 
-    /// The next item, which has to be of this kind.
+    /// Reads the next item, which must have this tag.
     pub fn expect(&mut self, tag: u8) -> Result<Item<'a>, DerError> {
         let item = self.any()?;
         if item.tag == tag { Ok(item) } else { Err(DerError("unexpected tag")) }
     }
 
-    /// The next item if it is of this kind.
+    /// Reads the next item if it has this tag.
     pub fn optional(&mut self, tag: u8) -> Result<Option<Item<'a>>, DerError> {
         if self.peek() == Some(tag) { self.any().map(Some) } else { Ok(None) }
     }
@@ -141,7 +141,7 @@ impl<'a> Der<'a> {
 /// Encodes an item whose body is the concatenation of `parts`.
 ///
 /// # Panics
-/// If they are longer than 64 KiB together.
+/// If the parts are longer than 64 KiB together.
 pub fn put(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let body = parts.concat();
     let [high, low] = u16::try_from(body.len()).expect("keys are short").to_be_bytes();
@@ -154,7 +154,7 @@ pub fn put(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     item
 }
 
-/// An object identifier as numbers with dots.
+/// Formats an object identifier in dotted decimal notation.
 pub fn oid_text(body: &[u8]) -> String {
     let mut numbers: Vec<u64> = Vec::new();
     let mut number: u64 = 0;

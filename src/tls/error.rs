@@ -13,13 +13,13 @@ pub enum TlsError {
         "its private key is {0}, which is not supported: use RSA (2048 to 4096 bits), EC (secp256r1 or secp384r1) or Ed25519"
     )]
     KeyKind(String),
-    /// Not a private key.
+    /// The private key is invalid.
     #[error("its private key cannot be used: {0}")]
     Key(String),
     /// The key's certificate is missing, invalid or for another key.
     #[error("its certificate cannot be used: {0}")]
     Certificate(String),
-    /// Not a certificate.
+    /// The certificate at this position in the trust store is invalid.
     #[error("certificate {0} of the trust store cannot be used: {1}")]
     Trusted(usize, String),
     /// Client authentication is enabled, but the trust store is empty.

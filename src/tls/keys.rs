@@ -26,7 +26,7 @@ const SECP256R1: &str = "1.2.840.10045.3.1.7";
 const SECP384R1: &str = "1.3.132.0.34";
 const SECP521R1: &str = "1.3.132.0.35";
 
-/// Bits of the RSA keys that the library signs with.
+/// The RSA key sizes, in bits, that the library can sign with.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=4096;
 
 /// A private key and its certificate chain, leaf first.
@@ -80,7 +80,7 @@ impl ResolvesServerCert for Keys {
     }
 }
 
-/// A client shows its certificate to every server that asks for one, whatever authorities the server names.
+/// A client presents its certificate to every server that requests one, regardless of the CAs that the server lists.
 impl ResolvesClientCert for Keys {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.usable(schemes)
@@ -113,7 +113,7 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// What kind of key the certificate is for, if the library cannot sign with it.
+/// Describes the certificate's key type if the library cannot sign with it.
 fn unsupported_kind(own: &Certificate<'_>) -> Option<String> {
     let mut algorithm = Der(own.key_algorithm);
     let name = oid_text(algorithm.expect(tag::OID).ok()?.body);

@@ -11,7 +11,7 @@
 //! | [`certificate`] | parses certificates and formats their subjects (RFC 2253) |
 //! | [`der`] | the underlying encoding |
 //!
-//! No sockets, no files: `server` moves the bytes, `config` reads the key stores.
+//! This module uses no sockets or files: `server` transfers the bytes, and `config` reads the key stores.
 
 pub mod acceptor;
 pub mod certificate;

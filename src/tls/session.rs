@@ -3,10 +3,11 @@
 //! Bounds: rustls buffers one incomplete record or handshake message, at most 64 KiB. Everything else is passed on at
 //! once. The caller must seal only as much as it can send soon.
 //!
-//! **How long a key lasts.** AES-GCM may encrypt 2^34 blocks of 16 bytes with one key (<https://eprint.iacr.org/2024/051>). TLS 1.3 changes
-//! its keys by itself. TLS 1.2 cannot, so its connections have to end some day ([`Session::is_worn`]). rustls counts records as if each had
-//! 16 KiB, and would end a connection after 2^24 short answers: half an hour of 10,000 requests a second. So the blocks are counted here,
-//! and the same connection lasts for two days.
+//! **How long a key lasts.** AES-GCM may encrypt 2^34 blocks of 16 bytes with one key
+//! (<https://eprint.iacr.org/2024/051>). TLS 1.3 changes its keys automatically. TLS 1.2 cannot, so its connections
+//! must eventually be closed ([`Session::is_worn`]). rustls counts every record as 16 KiB, and would close a connection
+//! after 2^24 short responses. That takes half an hour at 10,000 requests per second. This module counts blocks
+//! instead, so the same connection lasts for two days.
 
 use std::io::{Read, Write};
 
@@ -23,21 +24,21 @@ pub const TLS_HANDSHAKE: u8 = 0x16;
 /// The most plaintext that one record holds (RFC 8446, 5.1).
 pub const RECORD_MAX: usize = 16 << 10;
 
-/// Bytes of a block of AES.
+/// The AES block size in bytes.
 const BLOCK: u64 = 16;
 
 /// One TLS connection. See the module documentation.
 #[derive(Debug)]
 pub struct Session {
     tls: Connection,
-    /// Blocks that it may still encrypt before it is [worn](Session::is_worn).
+    /// Blocks that the session may still encrypt before it is [worn](Session::is_worn).
     blocks_left: u64,
 }
 
 /// The state of the connection after processing input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Taken {
-    /// More may come.
+    /// The peer may send more data.
     Open,
     /// The peer has closed its side.
     Ended,
@@ -96,8 +97,8 @@ impl Session {
         Ok(Taken::Open)
     }
 
-    /// Makes records that hold only `plain`: one for each [`RECORD_MAX`] bytes. [`Session::unsent`] returns them. There are none after
-    /// [`Session::take`] has failed.
+    /// Encrypts `plain` into records of its own, one per [`RECORD_MAX`] bytes. [`Session::unsent`] returns them. No
+    /// records are produced after [`Session::take`] has failed.
     pub fn seal(&mut self, plain: &[u8]) {
         // rustls takes all plaintext when no limit is set, and refuses it only when the connection has failed.
         let _ = self.tls.writer().write_all(plain);
@@ -106,7 +107,8 @@ impl Session {
         self.blocks_left = self.blocks_left.saturating_sub(plain.len() as u64 / BLOCK + 2 * records);
     }
 
-    /// Whether the connection should end soon, because its key has encrypted enough and cannot be changed. Some seconds more do no harm.
+    /// Whether the connection should be closed soon, because its key has reached the data limit and cannot be changed.
+    /// A delay of a few seconds is harmless.
     pub fn is_worn(&self) -> bool {
         self.blocks_left == 0 && self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2)
     }

@@ -1,4 +1,4 @@
-//! Whole handshakes in memory, with rustls as the client and the certificates of `tests/stores`.
+//! Runs complete handshakes in memory, with rustls as the client and the certificates in `tests/stores`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -43,7 +43,7 @@ fn acceptor(client_auth: ClientAuth, protocols: &[Protocol]) -> Acceptor {
     Acceptor::new(keys, certificates("trust.pem"), client_auth, protocols, None).expect("good stores")
 }
 
-/// Believes every server, and shows whatever certificate it has, as rustls itself would not.
+/// Trusts every server. Also presents any certificate that it is given, even one that rustls would refuse to use.
 #[derive(Debug)]
 struct Anybody(Option<Arc<CertifiedKey>>);
 
@@ -111,7 +111,7 @@ fn client(shown: Option<(&str, &str)>, protocol: Protocol) -> ClientConnection {
     ClientConnection::new(Arc::new(config), "localhost".try_into().expect("a name")).expect("a client")
 }
 
-/// Carries the handshake to and fro, `step` bytes at a time; the server's session if it ends well.
+/// Runs a handshake, passing `step` bytes at a time in each direction. Returns the server's session on success.
 fn shake_hands(acceptor: &Acceptor, client: &mut ClientConnection, step: usize) -> Result<Session, String> {
     let mut server = Session::new(acceptor);
     let mut opened = Vec::new();
@@ -140,12 +140,12 @@ fn shake_hands(acceptor: &Acceptor, client: &mut ClientConnection, step: usize) 
 
 const BOTH: [Protocol; 2] = [Protocol::Tls12, Protocol::Tls13];
 
-/// For whole servers: accepts every client.
+/// An acceptor that admits every client, for tests of complete servers.
 pub(crate) fn open_acceptor() -> Acceptor {
     acceptor(ClientAuth::None, &BOTH)
 }
 
-/// A client of a whole server.
+/// A TLS client for tests of complete servers.
 pub(crate) fn secured(stream: TcpStream, protocol: Protocol) -> impl Read + Write {
     StreamOwned::new(client(None, protocol), stream)
 }
@@ -186,7 +186,7 @@ fn clients_that_are_not_believed() {
             ("stranger.pem", "stranger.pem", "CaUsedAsEndEntity"),
             ("client_expired.pem", "client_expired.pem", "xpired"),
             ("client_leaf.pem", "client_leaf.pem", "UnknownIssuer"),
-            // Somebody else's certificate.
+            // The client presents a certificate that does not belong to its key.
             ("client.pem", "stranger.pem", "BadSignature"),
             ("client_v1.pem", "stranger.pem", "BadSignature"),
             ("client_self.pem", "stranger.pem", "BadSignature"),
@@ -221,7 +221,7 @@ fn bytes_may_come_in_any_pieces() {
     for (protocol, step) in [(Protocol::Tls12, 1), (Protocol::Tls13, 3)] {
         let mut client = client(Some(("client.pem", "client.pem")), protocol);
         let mut server = shake_hands(&acceptor, &mut client, step).unwrap();
-        // Longer than a record, both ways.
+        // Send more than one record in each direction.
         let text: Vec<u8> = (0..100_000_u32).map(|at| (at % 251) as u8).collect();
         client.set_buffer_limit(None);
         client.writer().write_all(&text).unwrap();
@@ -268,7 +268,7 @@ fn changed_records_are_refused() {
     let mut opened = Vec::new();
     assert!(server.take(&records, &mut opened).is_err() && opened.is_empty());
     assert!(server.has_output(), "an alert");
-    // Answers that waited for the socket may come now.
+    // Responses that were waiting for the socket may still be sealed after the error.
     let mut alert = Vec::new();
     server.unsent(&mut alert);
     server.seal(b"an answer");
@@ -346,7 +346,7 @@ fn a_client_trusts_servers_by_authority_and_name() {
 
 #[test]
 fn a_certificate_without_alternative_names_has_its_common_name() {
-    // It signed itself, and its common name is "self made".
+    // This certificate is self-signed, and its common name is "self made".
     let identity = Identity { key: key("client_self.pem"), chain: certificates("client_self.pem") };
     let keys = Keys::load(vec![identity]).expect("a good key").0;
     let acceptor = Acceptor::new(keys, Vec::new(), ClientAuth::None, &BOTH, None).expect("a good key");
@@ -381,7 +381,7 @@ fn keys_wear_out_by_what_they_encrypt_and_not_by_records() {
         server.seal(b"the last answer");
         assert!(server.has_output());
     }
-    // rustls ends a connection at its own limit, and sends nothing more.
+    // The record limit must be disabled, or rustls would end the connection and send nothing more.
     let suites = open_acceptor().config().crypto_provider().cipher_suites.clone();
     let limits = suites.iter().filter_map(|suite| match suite {
         SupportedCipherSuite::Tls12(suite) => Some(suite.common.confidentiality_limit),

@@ -29,7 +29,7 @@ pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,
     /// The certificates that may sign others.
     roots: Arc<RootCertStore>,
-    /// For certificates of version 3; none if the store holds no authority.
+    /// The verifier for version 3 certificates. `None` if the trust store holds no CA.
     chains: Option<Arc<dyn ClientCertVerifier>>,
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -66,7 +66,7 @@ impl Trust {
         Ok(Self { certificates, roots, chains, hints, algorithms, is_mandatory })
     }
 
-    /// The authorities of the store.
+    /// The CAs in the trust store.
     pub(super) fn roots(&self) -> &RootCertStore {
         &self.roots
     }
@@ -92,7 +92,7 @@ impl Trust {
         if is_known || self.is_signed_directly(&parts) { Ok(true) } else { Err(CertificateError::UnknownIssuer.into()) }
     }
 
-    /// Whether an authority of the store signed this certificate directly.
+    /// Whether a CA in the trust store signed this certificate directly.
     fn is_signed_directly(&self, certificate: &Certificate<'_>) -> bool {
         self.certificates.iter().filter_map(|issuer| Certificate::parse(issuer).ok()).any(|issuer| {
             issuer.subject == certificate.issuer

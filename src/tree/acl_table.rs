@@ -165,7 +165,7 @@ impl Interner {
     /// Returns the id of an ACL and increments its reference count.
     ///
     /// # Panics
-    /// At [`ACL_IDS_MAX`] different lists, which take more than 100 GB.
+    /// If the table already holds [`ACL_IDS_MAX`] distinct ACLs, which would take more than 100 GB.
     pub(super) fn intern(&mut self, table: &mut AclTable, list: &AclList<'_>) -> AclId {
         if list.is_null() {
             return AclId::OPEN;

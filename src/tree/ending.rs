@@ -12,7 +12,7 @@ use super::znode::split_path;
 use crate::ids::{SessionId, Zxid};
 
 impl Tree {
-    /// Deletes what the record lists, and then whatever else the session owns.
+    /// Deletes the znodes that the record lists, and then the session's remaining ephemerals.
     pub(super) fn close_session(
         &mut self,
         session: SessionId,

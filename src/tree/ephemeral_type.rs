@@ -22,7 +22,7 @@ const FEATURE_MASK: i64 = 0xffff << 40;
 pub struct OwnerOptions {
     /// `extendedTypesEnabled`: enables TTL znodes. If disabled, a TTL owner is interpreted as a session id.
     pub extended_types: bool,
-    /// `emulate353TTLNodes`: with extended types, read every negative owner but the container's as a TTL.
+    /// `emulate353TTLNodes`: with extended types, every negative owner except the container marker is read as a TTL.
     pub emulate_353: bool,
 }
 

@@ -11,7 +11,7 @@ pub struct IpRange {
 }
 
 impl IpRange {
-    /// Reads `10.0.0.0/8`, `::1` and the like; none for anything else.
+    /// Parses text such as `10.0.0.0/8` or `::1`. Returns `None` if the text is not an address or a range.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (address, Some(bits)),
@@ -19,7 +19,7 @@ impl IpRange {
         };
         let whole = Self::parse_address(address)?;
         match bits {
-            // Java's parseInt: a sign is allowed.
+            // Like Java's parseInt, this accepts a sign.
             Some(bits) => {
                 let bits = u32::try_from(bits.parse::<i32>().ok()?).ok()?;
                 (bits <= whole.bits).then(|| whole.widened(bits))

@@ -166,12 +166,12 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// For a tree with these options.
+    /// Creates a loader for a tree with these options.
     pub fn new(options: Options) -> Self {
         Self { tree: Tree::without_znodes(options), part: Part::new(&options) }
     }
 
-    /// An empty part, for any thread.
+    /// Creates an empty part, which any thread can fill.
     pub fn part(&self) -> Part {
         Part::new(&self.tree.options)
     }
@@ -263,7 +263,7 @@ impl Loader {
     }
 }
 
-/// The children of each parent, with the path of one of them.
+/// Builds the child map of each parent. Each map is returned with the path of one child.
 fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> Vec<Family> {
     siblings.sort_unstable_by_key(|some| some.parent_hash);
     let (mut families, mut scratch) = (Vec::new(), Scratch::default());

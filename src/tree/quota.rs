@@ -16,7 +16,7 @@ pub const LIMITS_NAME: &str = "zookeeper_limits";
 /// The name of a znode that holds usage.
 pub const STATS_NAME: &str = "zookeeper_stats";
 
-/// The longest text that is read. Apache writes up to 125 bytes; clients may write anything.
+/// The maximum number of bytes that are parsed. Apache writes up to 125 bytes, but clients may write more.
 const TEXT_LEN_MAX: usize = 512;
 
 /// The path of the znode that holds the limits for `path`.
@@ -59,7 +59,7 @@ impl<'a> StatsTrack<'a> {
     /// pairs are skipped (Apache throws an exception).
     ///
     /// Every write below a quota parses this text, so only the first pairs of an overlong text are read. Apache writes
-    /// the usage there.
+    /// the usage in those first pairs.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };
@@ -95,7 +95,7 @@ fn first_pairs(data: &[u8]) -> &[u8] {
     &data[..end]
 }
 
-/// In the order and with the seemingly spurious `=` that parsers of ZooKeeper 3.4 need.
+/// Keeps the field order and the seemingly spurious `=` that the parsers of ZooKeeper 3.4 need.
 impl fmt::Display for StatsTrack<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "count={},bytes={}", self.count.unwrap_or(-1), self.bytes.unwrap_or(-1))?;

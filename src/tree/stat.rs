@@ -18,12 +18,12 @@ pub struct StatPersisted {
     pub pzxid: Zxid,
     /// The session of an ephemeral, or a special value described in [`super::ephemeral_type`].
     pub ephemeral_owner: i64,
-    /// Changes of its data.
+    /// The number of changes to its data.
     pub version: i32,
     /// The number of children created, which is also the next sequence number. Unlike the cversion that clients see, it
     /// excludes deletions.
     pub cversion: i32,
-    /// Changes of its access control list.
+    /// The number of changes to its ACL.
     pub aversion: i32,
 }
 

@@ -1,8 +1,8 @@
 //! Caches the totals of large subtrees, so that quota usage need not be recounted.
 //!
 //! A client can create and delete quotas on huge subtrees repeatedly, and every member needs the usage each time. So a
-//! total is counted once and then updated on every change. A count stops at cached subtrees and caches the large ones
-//! that it passes, because a thousand quotas may be nested.
+//! total is counted once and then updated on every change. Counting does not descend into cached subtrees, and it
+//! caches each large subtree that it visits. This matters because a thousand quotas may be nested.
 //!
 //! Clients cannot evict a total: it stays until its znode is deleted. The cache is a trie with at most one entry per
 //! znode, so the tree bounds its memory. It has no visible effect and can be cleared at any time.
@@ -20,7 +20,7 @@ const STEP_BYTES: usize = 256;
 /// The id of the trie's root.
 const ROOT: u64 = 0;
 
-/// Znodes, and bytes of their data.
+/// A number of znodes and the total size of their data in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Usage {
     pub(super) znodes: usize,
@@ -109,7 +109,7 @@ impl Subtrees {
         }
     }
 
-    /// Visits a subtree except below cached totals, parents first. Returns `None` if a scan is cheaper.
+    /// Visits a subtree, parents first, without descending into cached subtrees. Returns `None` if a scan is cheaper.
     fn descend<'v>(&self, view: &'v View, top: &'v Znode) -> Option<Vec<Visit<'v>>> {
         let visit = |znode: &'v Znode, parent, level: Option<&Level>| {
             let cached = level.and_then(|level| level.total);
@@ -139,10 +139,10 @@ impl Subtrees {
         Some(visits)
     }
 
-    /// Counts the subtree at `path` by scanning all znodes. Caches the totals on the way to one of its znodes.
+    /// Counts the subtree at `path` by scanning all znodes. Caches the totals along the path to one of its znodes.
     fn scan(&mut self, view: &View, path: &str) -> Usage {
         let mut within = view.iter().filter(|znode| is_within(znode.path(), path)).peekable();
-        // Any znode will do: a subtree that holds most of the znodes probably holds this one.
+        // Any znode will do. If a nested subtree holds most of the znodes, it probably holds this one too.
         let mut way = Way::new(path, within.peek().expect("the top exists").path());
         within.for_each(|znode| way.add(znode.path(), Usage::of_znode(znode.data_len())));
         let (mut total, mut deepest, mut totals) = (Usage::default(), None, Vec::new());
@@ -159,7 +159,7 @@ impl Subtrees {
         total
     }
 
-    /// Caches the totals of the last levels of `path`, the highest first.
+    /// Caches `totals` for the last levels of `path`. The total of the level nearest to the root comes first.
     fn keep(&mut self, seed: u64, path: &str, totals: impl ExactSizeIterator<Item = Usage>) {
         let above = std::iter::repeat_n(None, names(path).count() - totals.len());
         let mut id = ROOT;

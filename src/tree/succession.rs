@@ -7,7 +7,7 @@ use crate::time::WallTime;
 /// The data that would be lost by replacing the current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// A znode that is missing, or lacks changes.
+    /// The path of a znode that is missing or outdated in the replacement.
     pub path: String,
     /// The number of znodes in the current state, excluding ephemeral and system znodes.
     pub znodes: usize,

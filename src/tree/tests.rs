@@ -29,16 +29,16 @@ fn create<'a>(path: &'a str, data: &'a [u8], kind: CreateKind, parent_cversion: 
     Txn::Create(CreateTxn { path: path.into(), data: Some(data), acl: AclList::OPEN, kind, parent_cversion })
 }
 
-/// The events of changes, shortly.
+/// Formats each change as a short string.
 fn events(changes: &[Change]) -> Vec<String> {
     changes.iter().map(|change| format!("{:?} {} {:?}", change.event, change.path, change.tables)).collect()
 }
 
-/// Recomputes from the znodes alone all that a view keeps beside them, and compares.
+/// Recomputes a view's indexes and totals from its znodes, and checks that they match.
 fn check(view: &View) {
     let znodes: BTreeMap<&str, &Znode> = view.iter().map(|znode| (&**znode.path(), znode)).collect();
     assert_eq!(znodes.len() + 1, view.node_count());
-    // It changes nothing, and takes whatever a znode has.
+    // Prefetching must accept any znode and must have no visible effect.
     let paths: Vec<&[u8]> = znodes.keys().map(|path| path.as_bytes()).collect();
     paths.chunks(AHEAD_MAX).for_each(|paths| view.look_ahead(paths));
     let mut children: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -58,7 +58,7 @@ fn check(view: &View) {
         if let Some(owner) = znode.owner() {
             owners.entry(owner).or_default().insert(path);
         }
-        let _ = view.acl(znode.acl_id()); // panics if it is not there
+        let _ = view.acl(znode.acl_id()); // panics if the ACL is missing
     }
     for (parent, names) in &children {
         let znode = znodes.get(parent).unwrap_or_else(|| panic!("{parent} has children but is no znode"));

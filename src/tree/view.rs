@@ -59,7 +59,7 @@ impl View {
         }
     }
 
-    /// The last transaction in it.
+    /// The zxid of the last transaction applied to this state.
     pub fn zxid(&self) -> Zxid {
         self.zxid
     }
@@ -74,12 +74,12 @@ impl View {
         self.nodes.len() + 1
     }
 
-    /// Bytes of data and characters of paths (UTF-16 units, as Java counts) of all znodes.
+    /// The total size of all znodes: data in bytes, plus paths in UTF-16 units, as in Java.
     pub fn approximate_data_size(&self) -> u64 {
         self.data_size
     }
 
-    /// Ephemeral znodes.
+    /// The number of ephemeral znodes.
     pub fn ephemeral_count(&self) -> usize {
         self.ephemerals
     }

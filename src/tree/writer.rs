@@ -178,7 +178,7 @@ impl Tree {
         &self.head
     }
 
-    /// The options it was made with.
+    /// The options that the tree was created with.
     pub fn options(&self) -> &Options {
         &self.options
     }
@@ -205,8 +205,8 @@ impl Tree {
 
     /// Ends a batch and returns a version of the current state.
     ///
-    /// Also frees unused nodes, with a budget larger than the number this batch retired. The budget is limited because
-    /// freeing everything that a snapshot retained would pause for a time proportional to its size.
+    /// Also frees unused nodes, with a budget larger than the number of nodes that this batch retired. The budget is
+    /// limited because freeing all nodes that a snapshot retained would cause a pause proportional to their number.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
@@ -260,7 +260,7 @@ impl Tree {
             let mut behind_error = false;
             for sub in subs {
                 if !is_of_multi(sub.op, &sub.txn) {
-                    // Apache throws here, drops the rest and counts the transaction as done.
+                    // Apache throws here, skips the remaining operations and treats the transaction as applied.
                     break;
                 }
                 behind_error |= sub.op == OpCode::ERROR;
@@ -308,7 +308,7 @@ impl Tree {
                 };
                 let stat = self.create(create, owner, zxid, time, changes);
                 if header.op == OpCode::CREATE && stat == Err(ErrorCode::NODE_EXISTS) {
-                    // The parent in a fuzzy snapshot may be older than this child of it.
+                    // In a fuzzy snapshot, the parent's state may be older than this child.
                     self.raise_cversion(&create.path, create.parent_cversion, zxid);
                 }
                 stat.map(Some)
@@ -630,7 +630,7 @@ impl Tree {
 }
 
 impl Drop for Tree {
-    /// Frees the newest state; versions that are still held keep theirs.
+    /// Frees the newest state. Versions that are still held keep their nodes.
     fn drop(&mut self) {
         self.head.nodes.clear(&mut self.heap);
         self.head.owners.clear(&mut self.heap);

@@ -1,8 +1,8 @@
 //! Znodes, and the small index entries that refer to them by path.
 //!
 //! A tree holds millions of znodes, so each takes only 96 bytes plus its path and data. Path and data are one
-//! allocation each. Older versions, the parent's child map, the session's ephemeral list and watch events share them. A
-//! stat change therefore copies neither.
+//! allocation each. Older versions, the parent's child map, the session's ephemeral list and watch events share these
+//! allocations. A stat change therefore copies neither path nor data.
 
 use std::hint::black_box;
 use std::ops::{Deref, DerefMut};
@@ -87,7 +87,7 @@ impl Znode {
         &self.path
     }
 
-    /// The data. `None` is null, which clients can tell from empty.
+    /// The data. `None` means null data, which clients can distinguish from empty data.
     pub fn data(&self) -> Option<&[u8]> {
         self.data.as_deref()
     }

@@ -46,9 +46,9 @@ pub enum WatchKind {
     Data,
     /// One-shot, on a znode's children.
     Child,
-    /// On both, until removed.
+    /// Persistent, on a znode's data and children.
     Persistent,
-    /// On a znode and all below it, until removed.
+    /// Persistent, on a znode and all its descendants.
     PersistentRecursive,
 }
 
@@ -99,7 +99,7 @@ pub enum Tables {
     Data,
     /// Child watches: a znode's children have changed.
     Child,
-    /// Data watches and then child watches, each watcher once: a znode was deleted.
+    /// A znode was deleted. Data watches fire first, then child watches, and each watcher is notified only once.
     DataThenChild,
 }
 
@@ -256,7 +256,7 @@ impl WatchTable {
         true
     }
 
-    /// Whether a watcher may watch this long path, or does so already.
+    /// Whether this long path fits within the limits, or the watcher already watches it.
     fn has_room_for(&self, path: &str, watcher: Watcher) -> bool {
         let held = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
         let has_room =

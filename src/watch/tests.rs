@@ -1,4 +1,4 @@
-//! Named after the rules of `WatchManager`, `DataTree.addWatch`, `containsWatcher` and `removeWatch`.
+//! Each test is named after a rule of `WatchManager`, `DataTree.addWatch`, `containsWatcher` or `removeWatch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -194,7 +194,7 @@ fn a_watcher_goes_whose_list_names_a_slot_twice() {
     table.add("/a", WatchKind::Data, A);
     table.add("/b", WatchKind::Data, A);
     assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A]);
-    // In the slot of /a, which A's list names still.
+    // /c reuses the slot of /a, which is still in A's list.
     table.add("/c", WatchKind::Data, A);
     table.drop_watcher(A);
     assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
@@ -222,7 +222,7 @@ fn ten_thousand_watchers_of_one_path_hear_in_linear_time() {
     assert!(table.is_empty());
 }
 
-/// The two tables of Apache, as plain as can be.
+/// A minimal model of Apache's two watch tables.
 #[derive(Default)]
 struct Model {
     data: BTreeMap<(String, Watcher), BTreeSet<u8>>,
@@ -356,7 +356,7 @@ fn a_watch_is_small() {
 
 #[test]
 fn a_watcher_may_go_after_all_watches_have_fired() {
-    // Once: the table forgot all slots with its last watch, and the watcher that went named one of them.
+    // Regression test: the table frees all slots with its last watch, but the watcher's list still refers to them.
     let mut table = WatchTable::new(7);
     for path in ["/a", "/b", "/c"] {
         table.add(path, WatchKind::Data, Watcher(3));
@@ -424,7 +424,7 @@ fn recursive_watches_above_long_paths_hear() {
     for depth in 1..=200 {
         let above = &path[..depth * name.len()];
         table.add(above, WatchKind::PersistentRecursive, Watcher(depth as u32));
-        // One that differs at its end alone.
+        // Also watch a path that differs only in its last character.
         table.add(&format!("{}x", &above[..above.len() - 1]), WatchKind::PersistentRecursive, Watcher(1000));
     }
     table.add("/", WatchKind::PersistentRecursive, Watcher(0));

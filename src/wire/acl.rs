@@ -169,7 +169,7 @@ impl<'a> AclList<'a> {
         &self.0
     }
 
-    /// Whether it has no entry (null counts as none).
+    /// Whether the list has no entries. A null list counts as empty.
     pub fn is_empty(&self) -> bool {
         self.iter().next().is_none()
     }
@@ -189,7 +189,7 @@ impl<'a> AclList<'a> {
     /// The entries, each with its byte offset for [`Self::name_at`].
     ///
     /// # Panics
-    /// If it is longer than 4 GB.
+    /// If the list is longer than 4 GB.
     pub fn places(&self) -> impl Iterator<Item = (u32, Acl<'_>)> {
         let mut reader = Reader::new(&self.0);
         let count = reader.count().ok().flatten().unwrap_or(0);

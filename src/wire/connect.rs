@@ -17,7 +17,7 @@ pub struct ConnectRequest<'a> {
     pub protocol_version: i32,
     /// The newest zxid that the client has seen. A server that lags behind it must reject the connection.
     pub last_zxid_seen: Zxid,
-    /// The session timeout it asks for, in milliseconds.
+    /// The requested session timeout, in milliseconds.
     pub timeout_ms: i32,
     /// The session to resume, or [`SessionId::NONE`] for a new one.
     pub session: SessionId,
@@ -66,7 +66,7 @@ pub struct ConnectResponse {
     pub session: SessionId,
     /// Its password.
     pub password: Password,
-    /// Whether this server is read-only; the byte is left out for clients that did not send theirs.
+    /// Whether this server is read-only. The byte is omitted if the client's request omitted it.
     pub read_only: Option<bool>,
 }
 

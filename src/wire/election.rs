@@ -178,7 +178,7 @@ pub fn read_frame(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, ElectionDecode
 /// Appends `payload` as a frame.
 ///
 /// # Panics
-/// If it is empty or longer than a frame can be.
+/// If `payload` is empty or exceeds the maximum frame length.
 pub fn put_frame(payload: &[u8], out: &mut Vec<u8>) {
     assert!((1..=FRAME_MAX).contains(&payload.len()), "a frame of {} bytes", payload.len());
     out.put_buffer(Some(payload));
@@ -225,7 +225,7 @@ pub struct Notification {
     pub state: ServerState,
     /// The sender's candidate or leader. An observer that is looking sends `i64::MIN`.
     pub leader: ServerId,
-    /// The last zxid in that server's log. -1 means that it lost its data and must not be trusted.
+    /// The last zxid in the log of `leader`. -1 means that the server lost its data and must not be trusted.
     pub zxid: Zxid,
     /// The sender's election round.
     pub election_epoch: i64,
@@ -233,7 +233,7 @@ pub struct Notification {
     pub peer_epoch: i64,
     /// The version of the format; 0 if there was none.
     pub version: i32,
-    /// The text of the sender's configuration (`quorum::Membership::parse_text`); `None` from version 1 and before.
+    /// The text of the sender's configuration (`quorum::Membership::parse_text`). `None` in version 1 and earlier.
     pub config: Option<String>,
 }
 
@@ -248,7 +248,7 @@ impl Notification {
     /// | 44 + n | 3.5.0 and later | version 2 with a configuration; trailing bytes are ignored |
     ///
     /// # Errors
-    /// If it is none of these. Apache's server drops such a message and keeps the connection.
+    /// If the payload matches no accepted form. Apache's server drops such a message and keeps the connection.
     pub fn decode(payload: &[u8]) -> Result<Self, ElectionDecodeError> {
         const WITHOUT_PEER_EPOCH: usize = 28;
         const WITHOUT_VERSION: usize = 40;

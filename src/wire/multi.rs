@@ -70,7 +70,7 @@ impl<'a> MultiOp<'a> {
         matches!(self, Self::GetData(_) | Self::GetChildren(_))
     }
 
-    /// Reads the operation that `op` announces.
+    /// Decodes an operation of type `op`.
     fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(match op {
             OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
@@ -85,7 +85,7 @@ impl<'a> MultiOp<'a> {
         })
     }
 
-    /// Appends it, without its header.
+    /// Appends the operation, without its header.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Create(op, request) => request.encode(*op, out),
@@ -112,8 +112,8 @@ pub fn decode_multi<'a>(reader: &mut Reader<'a>) -> Result<Vec<MultiOp<'a>>, Dec
     }
 }
 
-/// The indexes of the `create2` operations in a multi, ascending. Their results include a stat, but the transaction may
-/// not show that `create2` was requested.
+/// The indexes of the `create2` operations in a multi, in ascending order. Their results must include a stat, and the
+/// transaction alone may not show that the client requested `create2`.
 pub fn create2s(ops: impl IntoIterator<Item = OpCode>) -> Vec<u32> {
     (0..).zip(ops).filter(|(_, op)| *op == OpCode::CREATE2).map(|(place, _)| place).collect()
 }
@@ -165,7 +165,7 @@ pub enum MultiResult<'a> {
 }
 
 impl MultiResult<'_> {
-    /// Appends it, with its header.
+    /// Appends the result, with its header.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let header = |op, err| MultiHeader { op, done: false, err };
         match self {

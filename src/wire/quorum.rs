@@ -63,9 +63,10 @@ packet_types! {
     /// Both ways: heartbeat. The learner's reply lists the sessions that clients touched. As leader, this server lists
     /// the sessions that have moved to another server.
     PING = 5;
-    /// Both ways: is this session alive?
+    /// Learner to leader: asks whether a session is alive. Leader to learner: the answer.
     REVALIDATE = 6;
-    /// Leader to learner: all transactions that the learner's oldest pending sync waits for have been sent.
+    /// Leader to learner: completes the learner's oldest pending sync. The leader has sent all transactions that the
+    /// sync waits for.
     SYNC = 7;
     /// Leader to observer: a committed transaction.
     INFORM = 8;
@@ -75,7 +76,7 @@ packet_types! {
     NEWLEADER = 10;
     /// Follower to leader: the first packet, which identifies the follower.
     FOLLOWERINFO = 11;
-    /// Leader to learner: a quorum follows, clients may be served.
+    /// Leader to learner: a quorum follows the leader, so the learner may serve clients.
     UPTODATE = 12;
     /// Leader to learner: the missing transactions follow.
     DIFF = 13;
@@ -107,7 +108,7 @@ impl fmt::Debug for PacketType {
 pub struct QuorumPacket {
     /// The packet type.
     pub kind: PacketType,
-    /// Its meaning depends on the type; -1 where there is none.
+    /// The meaning depends on the packet type. -1 if the type has no zxid.
     pub zxid: Zxid,
     /// `None` is null on the wire.
     pub data: Option<Bytes>,
@@ -316,8 +317,8 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// The entries for [`moved_to_bytes`] that mark a session as alive but not allowed on this learner: its id, then
-/// [`SessionId::NONE`]. Learners of earlier releases treat the session as moved.
+/// The entries for [`moved_to_bytes`] that mark a session as alive but not allowed on this learner. They are the
+/// session's id, then [`SessionId::NONE`]. Learners of earlier releases treat the session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
 }
@@ -524,7 +525,7 @@ impl Skim {
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// Its offset is relative to the start of `unread`.
+    /// The offset in `skim` is relative to the start of `unread`.
     skim: Skim,
 }
 
@@ -577,7 +578,7 @@ mod tests {
 
     #[test]
     fn the_bytes_are_apaches() {
-        // QuorumPacket(Leader.PING, 7, null, null) through BinaryOutputArchive.
+        // The bytes that Java's BinaryOutputArchive writes for QuorumPacket(Leader.PING, 7, null, null).
         assert_eq!(encoded(&sample()[..1]), b"\0\0\0\x05\0\0\0\0\0\0\0\x07\xff\xff\xff\xff\xff\xff\xff\xff");
         let info = LearnerInfo::to_bytes(ServerId(3), 0x1_0000_000a, HistoryId::UNKNOWN);
         assert_eq!(&info[..20], b"\0\0\0\0\0\0\0\x03\0\x01\0\0\0\0\0\x01\0\0\0\x0a");
@@ -598,7 +599,7 @@ mod tests {
             reader.push(&head(len));
             assert_eq!(reader.next_packet(), Err(DecodeError::BadLength(wanted)));
         }
-        // An allowed length reserves nothing until the bytes come.
+        // Even a valid length allocates no memory until the bytes arrive.
         let mut reader = PacketReader::new(usize::MAX);
         reader.push(&head(i32::MAX));
         assert_eq!(reader.next_packet(), Ok(None));
@@ -619,7 +620,7 @@ mod tests {
             reader
         };
         assert_eq!(with_count(1, &(-9_i32).to_be_bytes()).next_packet(), Err(DecodeError::BadLength(-9)));
-        // An identity announced as too long allocates no memory.
+        // An identity with an excessive length field allocates no memory.
         let mut reader = with_count(1, &i32::MAX.to_be_bytes());
         for _ in 0..10 {
             assert_eq!(reader.next_packet(), Ok(None));

@@ -1,6 +1,6 @@
 //! The bodies of requests, borrowed from their frame.
 //!
-//! A null path is an error; a null buffer stays null, because a znode may hold it.
+//! A null path is an error. A null buffer stays null, because a znode's data may be null.
 
 use std::borrow::Cow;
 
@@ -36,7 +36,7 @@ impl<'a> CreateRequest<'a> {
         CreateMode::from_flags(self.flags, self.ttl_ms)
     }
 
-    /// Decodes the record type for `op`.
+    /// Decodes the record that belongs to `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
             path: reader.path()?,
@@ -47,7 +47,7 @@ impl<'a> CreateRequest<'a> {
         })
     }
 
-    /// Appends the record type for `op`.
+    /// Appends the record that belongs to `op`.
     pub fn encode(&self, op: OpCode, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         out.put_buffer(self.data);
@@ -199,7 +199,7 @@ pub struct SetWatchesRequest<'a> {
 }
 
 impl<'a> SetWatchesRequest<'a> {
-    /// Decodes the record type for `op`.
+    /// Decodes the record that belongs to `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let with_persistent = op == OpCode::SET_WATCHES2;
         Ok(Self {
@@ -212,7 +212,7 @@ impl<'a> SetWatchesRequest<'a> {
         })
     }
 
-    /// Appends it as `setWatches2`.
+    /// Appends the request as `setWatches2`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i64(self.relative_zxid.0);
         for paths in [&self.data, &self.exist, &self.child, &self.persistent, &self.persistent_recursive] {

@@ -1,8 +1,8 @@
 //! The key from which session passwords are derived, and its encoding in transactions, snapshots and quorum packets.
 //! `session::password` has the rules for its use.
 //!
-//! The key is replicated state but belongs to no znode, so no client can read it. It uses places that Apache servers
-//! and earlier releases ignore:
+//! The key is replicated state but belongs to no znode, so no client can read it. It is encoded in places that Apache
+//! servers and earlier releases ignore:
 //! - after the digest of a transaction that changes no znode: a `createSession`, or an error with a dedicated code;
 //! - in a snapshot, in an access control list that no znode uses;
 //! - at the end of the first packets between a learner and its leader, which say only whether a key is in use.
@@ -27,9 +27,9 @@ pub const GENERATIONS: u8 = 64;
 /// Whether the members of an ensemble use a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyStage {
-    /// All members know it, and new sessions get passwords derived from it.
+    /// All members know the key, and new sessions get passwords derived from it.
     InUse,
-    /// A server has joined that does not know it. Clients get Apache's passwords.
+    /// A server that does not know the key has joined. Clients get Apache's passwords.
     Withdrawn,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Debug for SessionKey {
 pub enum KeyChange {
     /// This key replaces the one before.
     Set(SessionKey),
-    /// The current key, whichever it is, is withdrawn.
+    /// Withdraws the current key, regardless of its generation.
     Withdraw,
 }
 
@@ -66,7 +66,8 @@ pub const KEY_WITHDRAWN: ErrorCode = ErrorCode(-9002);
 
 /// Offset of the key in a record: after the header, a four-byte body and the digest.
 const OFFSET: usize = TxnHeader::LEN + 4 + TxnDigest::LEN;
-/// No server offers this scheme, so no client can make such a list.
+/// The ACL scheme that carries the key in a snapshot. No server supports this scheme, so no client can create such an
+/// ACL.
 const SCHEME: &str = "zoo-session-key";
 
 impl SessionKey {
@@ -96,7 +97,7 @@ impl SessionKey {
         Some(Self { secret: *rest.first_chunk()?, generation: head[1] % GENERATIONS, stage })
     }
 
-    /// Appends it to the record of a `createSession` or an error, which begins at `start`.
+    /// Appends the key to a `createSession` or error record that begins at offset `start` of `record`.
     pub fn append_to(self, record: &mut Vec<u8>, start: usize) {
         // Zero padding reads as digest version 0, which means no digest.
         record.resize(start + OFFSET, 0);

@@ -161,7 +161,7 @@ impl TxnDigest {
 }
 
 impl<'a> Txn<'a> {
-    /// Decodes the record type for `op`.
+    /// Decodes the record that belongs to `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         if op == OpCode::MULTI {
             let count = reader.count()?.unwrap_or(0);
@@ -312,7 +312,7 @@ impl<'a> TxnRecord<'a> {
         let header = TxnHeader::decode(&mut reader)?;
         let mut txn_reader = reader;
         let txn = match Txn::decode(header.op, &mut txn_reader) {
-            // Apache's leader with `closeSessionTxn.enabled=false` leaves the list out and puts the digest in its place.
+            // With `closeSessionTxn.enabled=false`, Apache omits the path list, so the digest follows the header.
             Err(_) if header.op == OpCode::CLOSE_SESSION && reader.rest().len() == TxnDigest::LEN => {
                 Txn::CloseSession { paths: None }
             }

@@ -208,7 +208,7 @@ mod tests {
         assert_eq!((history.base(), history.last_processed()), (zxid(1, 7), zxid(1, 7)));
         history.push(zxid(3, 1), Bytes::new());
         assert_eq!(zxids(&history), [zxid(3, 1)]);
-        // An epoch that does not begin with 1 is a gap too.
+        // An epoch whose first counter is not 1 also counts as a gap.
         history.push(zxid(4, 2), Bytes::new());
         assert!(history.is_empty());
     }

@@ -91,7 +91,7 @@ pub const EPOCH_MAX: Epoch = Epoch(i32::MAX as u32 - 1);
 /// snapshot is installed.
 const INSTALLING: Zxid = Zxid(-1);
 
-/// Most unanswered questions for a lease on one link. A learner asks twice per tick.
+/// Maximum number of unanswered lease requests on one link. A learner sends two per tick.
 const QUESTIONS_MAX: usize = 64;
 
 /// Maximum capacity that an empty action queue keeps. Synchronization can queue hundreds of thousands of actions at
@@ -110,9 +110,10 @@ fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
 /// How a leader treats servers that are in no configuration. They never vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Strangers {
-    /// They cannot follow.
+    /// The leader rejects them.
     Refused,
-    /// They follow, as a server has to before a reconfiguration adds it. The leader trusts nothing that they say about their clients.
+    /// They may follow, which a server must do before a reconfiguration adds it. The leader does not trust their
+    /// reports about their clients.
     Joining,
     /// They follow, and the leader trusts them almost like members.
     Accepted,
@@ -131,12 +132,13 @@ pub struct Options {
     pub sync_limit: u32,
     /// The active configuration.
     pub membership: Arc<Membership>,
-    /// A newer one that was proposed and may be committed (Apache's last seen verifier). Quorums then need both.
+    /// A newer configuration that was proposed and may be committed (Apache's last seen verifier). Quorums then need
+    /// both configurations.
     pub last_seen: Option<Arc<Membership>>,
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds: how long a leader without a quorum ignores that its voters look for
-    /// another one. `None`: until initLimit ends.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds: how long a leader without a quorum keeps waiting although its
+    /// voters have started a new election. `None` means until initLimit ends.
     pub max_time_to_wait_for_epoch_ms: Option<u64>,
     /// How long an elected leader waits for a quorum to report their accepted epochs, in milliseconds, capped at
     /// initLimit. Its voters normally connect at once. If they do not, their votes were stale and they may have another
@@ -158,10 +160,10 @@ pub struct Options {
     pub reported_epoch: Epoch,
     /// The history id of this server's data.
     pub history: HistoryId,
-    /// For a leader: whether other servers may know that id. If not, it was drawn just now.
+    /// For a leader: whether other servers may already know the history id. If not, the id was just generated.
     pub is_named: bool,
-    /// Whether this server's history certainly has all writes that it has acknowledged. If not, a leader may not count this learner towards
-    /// the quorum that establishes its epoch.
+    /// Whether this server's history certainly has all writes that it has acknowledged. If not, a leader must not count
+    /// this learner towards the quorum that establishes its epoch.
     pub is_counted: bool,
     /// This server's use of the session password key, as reported to peers.
     pub key: KeyUse,

@@ -21,7 +21,7 @@ fn run(seed: u64, fault: Fault) -> Marks {
     cluster.marks
 }
 
-/// `ZOO_ZAB_SEEDS` for more than the usual number, `ZOO_ZAB_SEED` for one.
+/// The seeds to run. `ZOO_ZAB_SEEDS` overrides their number, and `ZOO_ZAB_SEED` selects a single seed.
 fn seeds(usual: u64) -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     match number("ZOO_ZAB_SEED") {
@@ -65,14 +65,14 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Whether a checker finds the fault with this seed. The panics are wanted, their texts are not.
+/// Whether a checker finds the fault with this seed. A checker reports by panicking, and the message is irrelevant.
 fn finds(fault: Fault, seed: u64) -> bool {
     catch_unwind(AssertUnwindSafe(|| run(seed, fault))).is_err()
 }
 
 #[test]
 fn the_checkers_bite() {
-    // With each fault a seed that found it once; when that does not any more, one has to be found among the first.
+    // Each fault is listed with a seed that once found it. If that seed no longer does, one of the first 5000 must.
     for (fault, seed) in [
         (Fault::AckBeforeSync, 1),
         (Fault::EpochBeforeHistory, 44),

@@ -68,7 +68,8 @@ fn monitor() -> MonitorStatus {
     }
 }
 
-/// A server with one session that has two ephemeral znodes and three data watches, one idle connection, and the one that asks.
+/// The status of a server with three connections. One has a session with two ephemeral znodes and three data watches,
+/// one is idle, and one sent the command.
 fn status() -> Status {
     let session = ConnectionSession {
         id: SESSION,
@@ -282,7 +283,7 @@ fn mntr() {
     assert!(text.contains("zk_last_client_response_size\t-1\n"), "before the first answer, as in Apache");
 }
 
-/// Names that `mntr` of Apache's server has, for a server alone (3.8 and 3.9; families of a summary by one member).
+/// The `mntr` keys of a standalone Apache server (3.8 and 3.9). Each family of summaries is represented by one member.
 const APACHES: &str = include_str!("apache_mntr_keys.txt");
 
 #[test]
@@ -290,7 +291,7 @@ fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    // Ours, for which Apache has nothing; the last is Apache's, but told by its admin server (and by `mntr` up to 3.4).
+    // Apache lacks the first two. It reports the last through its admin server (and in `mntr` up to 3.4).
     let ours = ["zk_stage_", "zk_op_", "zk_fsync_threshold_exceed_count"];
     let strangers: Vec<_> = answer(Word::Mntr, &status)
         .lines()
@@ -310,7 +311,7 @@ fn mntr_has_all_of_apaches_names() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// Lines of a Debian server (3.8.0) that leads an ensemble, follows in it, or observes.
+/// The expected lines come from Debian's server (3.8.0) as leader, follower and observer.
 #[test]
 fn members_of_an_ensemble() {
     let membership = "server.1=127.0.0.1:24671:24681:participant\nserver.4=127.0.0.1:24674:24684:observer\nversion=0";

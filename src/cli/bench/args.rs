@@ -96,11 +96,11 @@ pub(super) enum Workload {
     Delete,
     /// exists of keys
     Exists,
-    /// getChildren2 of keys that have --children each
+    /// getChildren2 of keys; --children sets the number of children per key
     Children,
-    /// getData and setData of keys, by --write-percent
+    /// getData and setData of keys; --write-percent sets the share of writes
     Mix,
-    /// A multi of --multi-ops setData
+    /// multi with --multi-ops setData operations
     Multi,
     /// Alternating create and delete of ephemeral znodes
     Ephemeral,
@@ -312,7 +312,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     }
 }
 
-/// A time with its unit; a bare number is seconds.
+/// Parses a duration with its unit. A bare number means seconds.
 fn parse_time(text: &str) -> Result<Duration, String> {
     let bad = || "write it as 10s, 500ms or 2m".to_owned();
     let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

@@ -105,7 +105,7 @@ pub(super) enum State {
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    /// Its number among all connections of the run.
+    /// The connection's index among all connections of the run.
     pub(super) number: u32,
     pub(super) state: State,
     pub(super) stream: Option<Socket>,
@@ -130,7 +130,7 @@ pub(super) struct Connection {
     pub(super) written_at: u64,
     /// Start of the connect latency measurement.
     pub(super) open_since: u64,
-    /// At a fixed rate: the numbers of requests that are due but unsent, and that were sent.
+    /// At a fixed rate: `owed` counts the requests that are due but unsent, and `made` counts those that were sent.
     pub(super) owed: u64,
     pub(super) made: u64,
     /// A counter for the workload's use, such as the next znode to create.

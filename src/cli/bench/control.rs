@@ -56,7 +56,7 @@ impl Control {
         }
     }
 
-    /// Closes its session, if it still has one.
+    /// Closes the control session, if one is open.
     pub(super) fn close(self) {
         self.client.close();
     }

@@ -59,7 +59,7 @@ enum Kind {
 }
 
 impl Keys {
-    /// For thread `thread` of `threads`.
+    /// Creates the key chooser for thread number `thread` out of `threads`.
     pub(super) fn new(distribution: Distribution, count: u32, seed: u64, thread: u32, threads: u32) -> Self {
         assert!(count > 0 && thread < threads, "the options were checked");
         let mut seeds = Random::new(seed ^ u64::from(thread).wrapping_mul(0xA076_1D64_78BD_642F));
@@ -92,7 +92,8 @@ impl Keys {
     }
 }
 
-/// Zipf's law by Gray and others' closed form ("Quickly generating billion-record synthetic databases", 1994), which YCSB uses.
+/// A Zipfian generator that uses the same closed form as YCSB (Gray et al., "Quickly generating billion-record
+/// synthetic databases", 1994).
 #[derive(Clone, Debug)]
 struct Zipf {
     count: f64,
@@ -122,7 +123,7 @@ impl Zipf {
             return 1;
         }
         let key = self.count * (self.eta * chance - self.eta + 1.0).powf(self.alpha);
-        // Rounding may reach the count itself.
+        // Rounding may yield `count`, which is out of range.
         (key as u32).min(self.count as u32 - 1)
     }
 }

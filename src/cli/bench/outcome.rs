@@ -244,7 +244,7 @@ fn percentile_file(histogram: &Histogram<u64>) -> String {
     text
 }
 
-/// 1234567 as 1,234,567.
+/// Adds thousands separators: 1234567 becomes 1,234,567.
 pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
@@ -257,7 +257,7 @@ pub(super) fn grouped(number: u64) -> String {
     text
 }
 
-/// Nanoseconds with a unit that fits.
+/// Formats nanoseconds in a suitable unit.
 pub(super) fn time(ns: u64) -> String {
     let (value, unit) = match ns {
         0..1_000_000 => (ns as f64 / 1e3, "us"),

@@ -153,7 +153,7 @@ impl Recorder {
         }
     }
 
-    /// Continues after `measured` nanoseconds from earlier parts of the run.
+    /// Continues a run whose earlier parts have already measured `measured` nanoseconds.
     #[must_use]
     pub(super) const fn after(mut self, measured: u64) -> Self {
         self.before = measured;
@@ -231,7 +231,7 @@ impl Recorder {
         self.example(|| format!("{}: {what}", op.name()));
     }
 
-    /// A connection could not be made.
+    /// Records a failed connection attempt.
     pub(super) fn refused(&mut self, why: &str) {
         self.faults.connections_refused += 1;
         self.example(|| format!("cannot connect to {why}"));

@@ -41,7 +41,7 @@ impl Layout {
         format!("{}/k{}", self.root, PLACES[0])
     }
 
-    /// A key by number.
+    /// The path of the key with this number.
     pub(super) fn key_of(&self, number: u32) -> String {
         self.key().replace(PLACES[0], std::str::from_utf8(&digits(number)).expect("digits are ASCII"))
     }

@@ -41,7 +41,7 @@ const FILES_SPARE: u64 = 100;
 const BATCH_OUTSTANDING: u32 = 4096;
 const BATCH_BYTES: u32 = 32 << 20;
 
-/// Errors that count as success when creating znodes that may exist, and when removing znodes.
+/// Errors that count as success. `THERE` is for creating znodes that may exist, and `GONE` is for removing znodes.
 const THERE: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
 const GONE: &[ErrorCode] = &[ErrorCode::NO_NODE];
 /// The ephemeral of a lost session remains until the session expires, so its parent cannot be deleted.
@@ -139,7 +139,7 @@ fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
 struct Made {
     /// Skip the cleanup.
     is_kept: bool,
-    /// The root and its ancestors, as far as this run created them.
+    /// The root and those of its ancestors that this run created.
     roots: Vec<String>,
     has_keys: bool,
     /// Whether the run's temporary znodes may exist.
@@ -204,8 +204,8 @@ impl<'a> Runner<'a> {
                 std::process::exit(130);
             }
         });
-        // Open the load connections first. Otherwise a server that assigns connections to cores would give the best
-        // core to the idle control connection, instead of a single load client.
+        // Open the load connections first. A server that assigns connections to cores would otherwise give its best
+        // core to the idle control connection. In a run with one load client, that client should get it.
         all(&mut workers, u64::MAX, true, |_| Opening)?;
         let connector = tls.as_ref().map(|tls| &tls.connector);
         let control = hosts.iter().map(|host| Control::connect(host, connector)).reduce(|found, next| found.or(next));

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::tls::{Connector, Session};
 
-/// Maximum number of bytes to encrypt before the socket has accepted them.
+/// Maximum number of bytes to encrypt ahead of the socket writes.
 const SEAL_LEN_MAX: usize = 64 << 10;
 
 /// TLS for the connections to some servers.
@@ -29,7 +29,7 @@ struct Secured {
     /// Decrypted bytes that have not been read yet.
     opened: Vec<u8>,
     read: usize,
-    /// Records that the socket has not taken yet.
+    /// TLS records that have not been written to the socket yet.
     sealed: Vec<u8>,
     written: usize,
 }
@@ -55,14 +55,14 @@ impl Socket {
         self.stream.take_error()
     }
 
-    /// Whether records wait to be written.
+    /// Whether TLS records are waiting to be written.
     pub(super) fn has_output(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.written < tls.sealed.len())
     }
 }
 
 impl Secured {
-    /// Writes records until none are left.
+    /// Writes TLS records until none are left.
     fn flush(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         self.session.unsent(&mut self.sealed);
         while self.written < self.sealed.len() {

@@ -27,7 +27,7 @@ pub(super) struct Template {
 }
 
 impl Template {
-    /// The request of `op` with the body that `encode` appends, in which [`PLACES`] stand for numbers.
+    /// Builds the template of an `op` request. `encode` appends the body, in which [`PLACES`] stand for numbers.
     pub(super) fn new(op: OpCode, encode: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut frame = Vec::new();
         put_frame(&mut frame, |out| {
@@ -48,7 +48,7 @@ impl Template {
         Self { frame, gaps }
     }
 
-    /// Renumbers the placeholders so that every `each` consecutive ones share a number.
+    /// Renumbers the placeholders in groups: each run of `each` consecutive placeholders shares one number.
     pub(super) fn renumbered(mut self, each: usize) -> Self {
         for (at, gap) in self.gaps.iter_mut().enumerate() {
             gap.1 = at / each;

@@ -34,7 +34,7 @@ const RETRY: u64 = 100_000_000;
 /// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// Timeout in nanoseconds for outstanding responses after the last request, and for having no open connection.
+/// How long the worker waits for responses after the last request, or for any connection to open, in nanoseconds.
 const PATIENCE: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
@@ -46,7 +46,7 @@ pub(super) trait Work {
     /// Whether each unit of work opens a connection of its own and ends it.
     const CHURNS: bool = false;
 
-    /// Adds the next request to the connection's batch; false if there is none for it now.
+    /// Adds the next request to the connection's batch. Returns false if no request is ready for this connection.
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool;
 
     /// Validates the body of a successful response.
@@ -65,7 +65,7 @@ pub(super) trait Work {
     /// Called before a connection opens a new session (churn workloads only).
     fn begins(&mut self, _connection: &mut Connection) {}
 
-    /// A connection was lost.
+    /// Called when a connection is lost.
     fn lost(&mut self, _connection: &mut Connection) {}
 
     /// Handles a watch event. Fails if the event is unexpected.
@@ -97,7 +97,7 @@ pub(super) enum After {
     Go,
     /// Send the next request, and also serve the thread's first connection, which was waiting for this response.
     First,
-    /// The session is closed, and with it the connection.
+    /// The session and its connection are closed.
     Ended,
 }
 
@@ -172,7 +172,7 @@ pub(super) struct Worker {
     tls: Option<Arc<Tls>>,
     pub(super) connections: Vec<Connection>,
     buffer: Vec<u8>,
-    /// Connections that are to be opened, and how many are being opened.
+    /// `down` lists the connections that must be opened. `opening` counts the attempts in progress.
     down: Vec<usize>,
     opening: usize,
     /// Whether new requests are still issued.
@@ -579,7 +579,7 @@ impl Worker {
         }
     }
 
-    /// A connection could not be made.
+    /// Handles a failed connection attempt.
     fn refused(
         &mut self,
         at: usize,

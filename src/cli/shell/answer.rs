@@ -93,7 +93,7 @@ impl Answer {
     }
 }
 
-/// The object of a command that failed.
+/// Builds the JSON object for a failed command.
 pub(super) fn failure_json(command: &str, failure: &Failure) -> Value {
     let code = failure.code;
     let name = code.and_then(crate::wire::error_code::ErrorCode::name);

@@ -62,7 +62,7 @@ Examples:
 #[derive(Args, Clone, Debug, Default)]
 #[command(override_usage = "zoo-server shell [OPTIONS] [COMMAND [ARGUMENTS]...]", after_help = AFTER_HELP)]
 pub struct ShellArgs {
-    /// See below. If a command is given, the shell runs it and exits.
+    /// Options and an optional command, described below. If a command is given, the shell runs it and exits.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "OPTIONS AND COMMAND")]
     pub words: Vec<String>,
 }
@@ -77,13 +77,13 @@ pub(super) struct Invocation {
     pub(super) quiet: bool,
     pub(super) json: bool,
     pub(super) tls: TlsArgs,
-    /// Empty: interactive.
+    /// The command to run. If it is empty, the shell is interactive.
     pub(super) command: Vec<String>,
 }
 
 impl Invocation {
     /// Parses like `ZooKeeperMain`: options come first, and the first word without a dash starts the command. Unlike
-    /// there, unknown options are errors. Options may have one or two dashes.
+    /// `ZooKeeperMain`, this rejects unknown options. Options may have one or two dashes.
     pub(super) fn parse(words: &[String]) -> Result<Self, String> {
         let mut invocation = Self {
             server: SERVER_DEFAULT.to_owned(),

@@ -57,8 +57,8 @@ impl rustyline::completion::Completer for Completer {
     }
 }
 
-/// Provides no hints. The editor calls this after each edit, so it records the line that the screen must redraw after
-/// an event.
+/// Provides no hints. The editor calls this hook after each edit, so it is used to record the current line. The screen
+/// redraws that line after an event.
 impl Hinter for Completer {
     type Hint = String;
 

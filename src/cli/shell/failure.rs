@@ -7,7 +7,7 @@ use crate::client::{Error, ErrorCode, ErrorKind};
 pub(super) struct Failure {
     /// The message for the user.
     pub(super) message: String,
-    /// ZooKeeper's number of the error, if it has one.
+    /// The ZooKeeper error code, if there is one.
     pub(super) code: Option<ErrorCode>,
 }
 

@@ -1,6 +1,6 @@
 //! Splits a line into words as zkCli does: at whitespace, except inside matching quotes.
 
-/// The words of `line`. A quote that opens a word and is never closed is left out, as in zkCli.
+/// Splits `line` into words. An opening quote without a closing quote is dropped, as in zkCli.
 pub(super) fn split(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();

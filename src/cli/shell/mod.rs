@@ -141,7 +141,7 @@ impl Shell {
         Ok(Self { invocation, screen, client, history: Vec::new(), last: Ending::Ok, is_over: false })
     }
 
-    /// Commands from a terminal, with editing, history and completion.
+    /// Reads and runs commands from a terminal, with editing, history and completion.
     fn edit_lines(&mut self) -> Result<(), ReadlineError> {
         let config = Config::builder().completion_type(CompletionType::List).auto_add_history(false);
         // With bracketed paste, the editor would return several pasted lines as one command.
@@ -184,7 +184,7 @@ impl Shell {
         Ok(())
     }
 
-    /// Commands from a file or pipe.
+    /// Reads and runs commands from a file or pipe.
     fn read_lines(&mut self) -> Result<(), ReadlineError> {
         for line in io::stdin().lock().lines() {
             self.take_line(&line?);
@@ -195,7 +195,7 @@ impl Shell {
         Ok(())
     }
 
-    /// One typed line.
+    /// Handles one line of input.
     fn take_line(&mut self, text: &str) {
         let words = line::split(text);
         if words.is_empty() {

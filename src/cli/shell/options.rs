@@ -1,10 +1,10 @@
-//! The options of one command, read as zkCli's parser reads them: anywhere on the line, `-sw` for `-s -w`, `-v5` or `-v=5` for
-//! `-v 5`, and `--` before words that only look like options.
+//! Parses the options of one command as zkCli does. Options may appear anywhere on the line. `-sw` means `-s -w`, and
+//! `-v5` or `-v=5` means `-v 5`. Words after `--` are never options.
 
 /// An option that a command knows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OptionSpec {
-    /// Without its dash.
+    /// The option's name, without the dash.
     pub(super) name: &'static str,
     /// Whether a value follows.
     pub(super) has_value: bool,
@@ -23,7 +23,7 @@ pub(super) const fn value(name: &'static str) -> OptionSpec {
 /// The options and arguments after the command's name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Parsed {
-    /// In the order given.
+    /// The options and their values, in the order given.
     options: Vec<(&'static str, String)>,
     /// Positional arguments.
     pub(super) words: Vec<String>,
@@ -69,7 +69,7 @@ impl Parsed {
         Ok(parsed)
     }
 
-    /// `-sw`, or `-sv5`.
+    /// Parses concatenated options, such as `-sw` or `-sv5`.
     fn concatenated(&mut self, specs: &'static [OptionSpec], word: &str) -> Result<(), String> {
         let unrecognized = || format!("Unrecognized option: {word}");
         let letters = &word[1..];

@@ -47,7 +47,7 @@ pub(super) fn date(ms: i64) -> String {
     format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
 }
 
-/// `[a, b, c]`.
+/// Formats a list as `[a, b, c]`.
 pub(super) fn list(words: &[String]) -> String {
     format!("[{}]", words.join(", "))
 }

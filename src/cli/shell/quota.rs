@@ -17,14 +17,15 @@ const ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 
-/// The four limits: the letter of the option, the key in the znode, and whether 0 is a limit.
+/// The four kinds of limit. Each has its option letter, its key in the znode, and whether 0 is a valid limit.
 const KINDS: [(&str, &str, bool); 4] =
     [("n", COUNT, false), ("b", BYTES, true), ("N", "countHardLimit", false), ("B", "byteHardLimit", true)];
 const COUNT: &str = "count";
 const BYTES: &str = "bytes";
 
-/// Counts or limits; -1 is none. As text: `count=4,bytes=5=;byteHardLimit=10;countHardLimit=10`, where the odd `=` lets the
-/// parser of 3.4 pass over the rest.
+/// Usage counts or limits, where -1 means not set. The text form is
+/// `count=4,bytes=5=;byteHardLimit=10;countHardLimit=10`. The extra `=` makes the parser of ZooKeeper 3.4 ignore the
+/// rest.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Track(BTreeMap<String, i64>);
 
@@ -127,7 +128,7 @@ pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     for child in client.children(&at)? {
         client.delete(&join(&at, &child), None)?;
     }
-    // Remove the parents created for this quota, up to the first that another quota needs.
+    // Remove the parents that were created for this quota. Stop at the first one that another quota needs.
     while at != ROOT && client.children(&at)?.is_empty() {
         client.delete(&at, None)?;
         at.truncate(at.rfind('/').unwrap_or(0));

@@ -16,8 +16,8 @@ use crate::client::Event;
 
 /// The line being typed. An event overwrites it, and the line is redrawn below the event.
 ///
-/// rustyline's `ExternalPrinter` cannot be used. With it, the editor waits for another key although it has buffered
-/// several, so pasting hangs.
+/// rustyline's `ExternalPrinter` cannot be used: it makes the editor wait for another key even when keys are already
+/// buffered, so pasting hangs.
 struct Edited {
     prompt: String,
     line: String,
@@ -73,14 +73,14 @@ impl Screen {
         self.form
     }
 
-    /// The answer of a command, or a part of a long one.
+    /// Prints a command's answer, or one part of a long answer.
     pub(super) fn answer(&self, text: &[u8]) {
         let mut out = lock(&self.out);
         let _ = out.write_all(text);
         let _ = out.flush();
     }
 
-    /// A line on standard error: why something failed.
+    /// Prints an error message to standard error.
     pub(super) fn complain(&self, line: impl Display) {
         let _ = writeln!(lock(&self.err), "{line}");
     }
@@ -92,7 +92,8 @@ impl Screen {
         }
     }
 
-    /// A part of an answer that zkCli writes to standard error. JSON has it among its fields.
+    /// Prints a part of an answer to standard error, as zkCli does. Does nothing with JSON output, where a field
+    /// carries the same information.
     pub(super) fn remark(&self, line: impl Display) {
         if self.form == Form::Text {
             self.complain(line);
@@ -126,7 +127,7 @@ impl Screen {
         *lock(&self.edited) = Some(Edited { prompt: prompt.to_owned(), line: String::new(), pos: 0 });
     }
 
-    /// The line that is typed has changed.
+    /// Records a change to the line being typed.
     pub(super) fn line_changed(&self, line: &str, pos: usize) {
         if let Some(edited) = lock(&self.edited).as_mut() {
             line.clone_into(&mut edited.line);
@@ -134,7 +135,7 @@ impl Screen {
         }
     }
 
-    /// The line is complete.
+    /// Stops tracking the line, because it is complete.
     pub(super) fn edit_ends(&self) {
         *lock(&self.edited) = None;
     }

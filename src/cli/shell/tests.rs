@@ -1,11 +1,11 @@
-//! The shell's output before it reaches a server. `tests/clients` tests it with a server.
+//! Tests of the shell's output that need no server. The tests with a server are in `tests/clients`.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use super::*;
 
-/// A writer whose text can be read.
+/// A writer that captures its output for the test to read.
 #[derive(Clone, Default)]
 struct Text(Arc<Mutex<Vec<u8>>>);
 
@@ -26,7 +26,7 @@ impl Write for Text {
     }
 }
 
-/// A shell whose server is not there, its output and its errors.
+/// Returns a shell whose server is unreachable, with its captured standard output and standard error.
 fn shell(form: Form) -> (Shell, Text, Text) {
     let (out, err) = (Text::default(), Text::default());
     let screen = Arc::new(Screen::new(Box::new(out.clone()), Box::new(err.clone()), form, true));

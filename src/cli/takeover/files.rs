@@ -17,7 +17,7 @@ pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
     names.find(|path| !path.exists()).expect("there is always another number")
 }
 
-/// If root owns `path`, changes its owner to that of `like`. Does nothing without the permission.
+/// If root owns `path`, changes its owner to that of `like`. Does nothing if the process may not change the owner.
 pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.uid() != 0 {
         return Ok(());
@@ -29,8 +29,8 @@ pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     }
 }
 
-/// Closes `folder` to the group and to other users, unless they may read the data in `like`. Does nothing if `like`
-/// does not exist.
+/// Removes the permissions of the group and of other users from `folder`, unless they may read the data in `like`. Does
+/// nothing if `like` does not exist.
 pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
     const READ: u32 = 0o444;
@@ -54,13 +54,13 @@ pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
 
 /// The `version-2.new` folders in which an export is built.
 pub(super) struct NewFolders {
-    /// For snapshots and for the log, or one for both.
+    /// One folder for the snapshots and one for the log, or a single folder for both.
     pub(super) folders: Vec<PathBuf>,
 }
 
 impl NewFolders {
     pub(super) fn make(data_dir: &Path, data_log_dir: &Path) -> io::Result<Self> {
-        // One may be a symbolic link to the other.
+        // One of the two paths may be a symbolic link to the other.
         let mut folders = vec![data_dir.canonicalize()?, data_log_dir.canonicalize()?];
         folders.dedup();
         for folder in &mut folders {

@@ -7,11 +7,11 @@ use crate::config::{Config, Machine, Source, load};
 use crate::ids::ServerId;
 
 thread_local! {
-    /// How many more operations on files succeed; `None`: all.
+    /// The number of file operations that still succeed. `None` means no limit.
     static OPERATIONS_LEFT: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
-/// Fails from the operation on at which the test ends the process.
+/// Simulates a crash: once `OPERATIONS_LEFT` reaches zero, every file operation fails.
 pub(super) fn may_go_on() -> io::Result<()> {
     match OPERATIONS_LEFT.get() {
         None => Ok(()),
@@ -46,7 +46,7 @@ fn the_members_leave_zoo_cfg_and_everything_else_stays() {
         "# the ensemble\ntickTime=2000\r\n# kept\nserver.principal=x\nsecureClientPort=2281\ninitLimit=5\n\
          dynamicConfigFile=/etc/zoo.cfg.dynamic.5\n"
     );
-    // The next time only the path is another one.
+    // A second edit changes only the path.
     let again = edit_static(&edited, Path::new("/etc/ä\\zoo.cfg.dynamic.6"), all).unwrap();
     let again = String::from_utf8(again).unwrap();
     assert!(again.ends_with("initLimit=5\ndynamicConfigFile=/etc/\\u00e4\\\\zoo.cfg.dynamic.6\n"), "{again}");
@@ -77,7 +77,7 @@ fn saves_proposed_and_committed_configurations() {
     let place = fs::canonicalize(folder.path()).unwrap().join("zoo.cfg.dynamic.100000000");
     assert!(read("zoo.cfg").unwrap().ends_with(&format!("dynamicConfigFile={}\n", place.display())));
 
-    // One that is given up leaves nothing behind.
+    // An abandoned proposal leaves no file behind.
     files.save(&second, Some(&Membership { version: 0x1_0000_0007, ..second.clone() })).unwrap();
     assert!(read("zoo.cfg.dynamic.next").unwrap().ends_with("version=100000007"));
     files.save(&second, None).unwrap();
@@ -110,7 +110,8 @@ fn a_symbolic_link_is_kept() {
     assert_eq!(fs::read_to_string(&real).unwrap(), "c=d\n");
 }
 
-/// A server's folder: zoo.cfg, perhaps where no dynamic file can be written, and the data elsewhere.
+/// A server's temporary folder, with zoo.cfg and a separate data folder. Writes of dynamic files next to zoo.cfg can be
+/// made to fail.
 struct Home {
     folder: TempDir,
 }
@@ -124,7 +125,7 @@ impl Home {
         let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=5\nreconfigEnabled=true\n{first}", data_dir.display());
         fs::write(home.cfg(), text).unwrap();
         if is_read_only {
-            // The test may run as root, which may write everywhere.
+            // Permissions do not stop root, so block the temporary file names with folders instead.
             for version in ["next", "1", "2", "3"] {
                 fs::create_dir(beside(&home.cfg(), &format!(".dynamic.{version}.tmp"))).unwrap();
             }
@@ -163,7 +164,7 @@ fn line(id: i64, role: &str) -> String {
     format!("server.{id}=127.0.0.1:{}:{}:{role};127.0.0.1:{}\n", 2880 + id, 3880 + id, 2180 + id)
 }
 
-/// Voters, and the version.
+/// Builds a configuration with these voters and this version.
 fn voters(ids: &[i64], version: i64) -> Membership {
     let lines: String = ids.iter().map(|id| line(*id, "participant")).collect();
     membership(&format!("{lines}version={version:x}"))
@@ -188,7 +189,7 @@ fn a_copied_volume_does_not_name_the_servers_of_the_original() {
     files.save(&two, None).unwrap();
     assert_eq!(started(&original), (1, None));
     assert_eq!(started(&copied), (0, None));
-    // Other changes of zoo.cfg make no other place of it.
+    // Changing only another server's address in zoo.cfg does not mark the volume as copied.
     assert_eq!(started(&original.replace("127.0.0.1:2883", "elsewhere:2883")), (1, None));
 }
 
@@ -237,7 +238,7 @@ fn a_restart_after_a_crash_at_any_operation_finds_what_was_saved() {
     let stories = [
         ("a member", 1, &three, proposed_and_held(voters(&[1, 2], 1), voters(&[1, 2, 4], 2))),
         ("a member that is removed", 3, &three, proposed_and_held(voters(&[1, 2, 3, 4], 1), voters(&[1, 2, 4], 2))),
-        // It learns the configuration of the others, in which it is missing, before it is in one.
+        // The joining server first learns a configuration that excludes it, then one that includes it.
         ("a member that joins", 4, &joining, proposed_and_held(voters(&[1, 2, 3], 1), voters(&[1, 2, 3, 4], 2))),
     ];
     for (who, my_id, first, saves) in stories {

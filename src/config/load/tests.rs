@@ -11,7 +11,7 @@ use crate::pipeline::auth::DigestAlgorithm;
 use crate::quorum::PeerType;
 
 thread_local! {
-    /// The keys that the last successful `assemble` of this thread asked for.
+    /// The keys that the last successful `assemble` on this thread looked up.
     pub(super) static READ: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
 }
 
@@ -43,13 +43,13 @@ impl Zoo {
         self.load_with(&[])
     }
 
-    /// The error, with the folder's name taken out.
+    /// The error message, with the folder's path removed.
     fn error(&self) -> String {
         self.load().unwrap_err().to_string().replace(&format!("{}/", self.dir.path().display()), "")
     }
 }
 
-/// A configuration of one server with these lines besides.
+/// A standalone configuration with these additional lines.
 fn with(lines: &str) -> Zoo {
     Zoo::new(&format!("dataDir=DIR/data\nclientPort=2181\n{lines}\n"))
 }
@@ -377,7 +377,7 @@ fn an_ensemble_is_read_whole() {
     assert!(!quorum.tuning.accept_unknown);
 }
 
-/// An ensemble's zoo.cfg with `lines`, of the server with this number.
+/// The configuration of ensemble member `my_id`, with `lines` added to zoo.cfg.
 fn member(my_id: &str, lines: &str) -> Zoo {
     let zoo = with(&format!("initLimit=10\nsyncLimit=5\n{THREE}{lines}"));
     fs::create_dir(zoo.dir.path().join("data")).unwrap();
@@ -493,7 +493,7 @@ fn the_newest_members_are_used_from_any_file() {
         let config = zoo.load().unwrap();
         (notices(&config), config.client.listen.unwrap().port, config.quorum.unwrap())
     };
-    // Saved there because zoo.cfg could not be changed: its client port is of yesterday, too.
+    // These files are in `dataDir` because zoo.cfg was not writable, so the client port in zoo.cfg is outdated too.
     let saved =
         [dynamic("5", "server.2=b:1:2;1.1.1.1:2999"), dynamic("1a", "server.1=a:1:2\nserver.2=b:1:2;127.0.0.1:2999")];
     let (notices, port, quorum) = load("", &saved);
@@ -502,17 +502,17 @@ fn the_newest_members_are_used_from_any_file() {
         notices.contains("zoo.cfg.dynamic.1a: server.N: a reconfiguration saved the members in this file"),
         "{notices}"
     );
-    // The operator confirms that zoo.cfg is right.
+    // By setting the version, the operator confirms that zoo.cfg is up to date.
     let (notices, port, quorum) = load("version=1a", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 3, 2181));
     assert_eq!(notices, "");
-    // Proposed before zoo.cfg was ever changed.
+    // A configuration was proposed before zoo.cfg was ever rewritten.
     let next = |text: &str| ("zoo.cfg.dynamic.next".to_owned(), text.to_owned());
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!((quorum.ensemble.version, quorum.last_seen.unwrap().version), (0, 7));
     let (_, _, quorum) = load("version=7", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!(quorum.last_seen, None, "it holds");
-    // Apache's servers write the first version of each epoch there, and may leave it behind.
+    // Apache's servers write the `.next` file at the start of each epoch, and may leave it behind.
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
     assert_eq!(quorum.last_seen, None, "no reconfiguration made it");
     let (_, _, quorum) = load("version=100000000", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
@@ -531,7 +531,7 @@ fn without_reconfig_enabled_the_members_of_zoo_cfg_count() {
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), quorum.last_seen), (0, 3, None));
 }
 
-/// It has a copy of the ensemble's data, and clients must not change that.
+/// A joining server has a copy of the ensemble's data. If it ran standalone, clients could change that copy.
 #[test]
 fn a_server_that_joins_another_does_not_serve_alone() {
     let text =
@@ -556,13 +556,13 @@ fn a_server_that_its_configuration_does_not_name_starts_if_it_knows_itself() {
     };
     let unnamed = zoo().file("zoo.cfg.dynamic.1a", file);
     assert!(unnamed.error().contains("myid is 2, but no server.N line"), "{}", unnamed.error());
-    // It joins.
+    // The server is joining: only the proposed configuration lists it.
     let next = format!("{file}server.2=127.0.0.1:5:6;127.0.0.1:2182\nversion=1b");
     let config = unnamed.file("zoo.cfg.dynamic.next", &next).load().unwrap();
     assert_eq!(config.client.listen.unwrap().port, 2182);
     let quorum = config.quorum.unwrap();
     assert_eq!((quorum.ensemble.members.len(), quorum.own.addresses[0].election.port), (2, 6));
-    // It was removed, or has not joined yet.
+    // The server was removed, or has not joined yet.
     let left = format!("{file}# not a member: server.2=127.0.0.1:5:6:observer;127.0.0.1:2183\n");
     let config = zoo().file("zoo.cfg.dynamic.1a", &left).load().unwrap();
     assert_eq!(config.client.listen.unwrap().port, 2183);
@@ -600,7 +600,7 @@ fn letters_beyond_ascii_are_latin_1_and_said_to_be() {
 
 #[test]
 fn a_link_local_address_keeps_its_zone() {
-    // Every machine has lo, and as its first interface.
+    // On every machine, `lo` exists and has interface index 1.
     let listen = |lines: &str| Zoo::new(lines).load().unwrap().client.listen.unwrap().to_string();
     assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=fe80::1%lo"), "[fe80::1%1]:5");
     assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=[fe80::1%1]"), "[fe80::1%1]:5");

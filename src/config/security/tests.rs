@@ -50,7 +50,7 @@ fn users_of_the_login_configuration() {
     let with_password = config(&[(key, &path), ("SASLAuthenticationProvider.superPassword", "x")]).unwrap().security;
     assert_eq!(with_password.sasl_users, Some(users(&[("super", "x"), ("jack", "j")])));
     assert!(!with_password.sasl_scheme);
-    // The file as a URL, and by a flag of the Java machine.
+    // The JAAS file can also be given as a URL, or in a JVM flag.
     let url = format!("=file:{path}");
     assert!(config(&[(key, &url)]).unwrap().security.sasl_users.is_some());
     let flags = format!("-Xmx1g -D{key}={path} -Dzookeeper.{}={}", SASL.0, SASL.1);
@@ -58,7 +58,7 @@ fn users_of_the_login_configuration() {
     let by_flags =
         load_with_environment(&Source::Default, &environment, &[], &Machine::with_cores([0])).unwrap().security;
     assert!(by_flags.sasl_users.is_some() && by_flags.sasl_scheme);
-    // No section: as without the file.
+    // A file without the server's section has the same effect as no file.
     let (_folder, empty) = jaas("");
     assert_eq!(config(&[(key, &empty)]).unwrap().security.sasl_users, None);
     let other = config(&[(key, &path), ("zookeeper.sasl.serverconfig", "Other")]).unwrap();
@@ -205,7 +205,7 @@ fn tls_that_cannot_be_kept() {
         let said = error(&[&[port], more].concat());
         assert!(said.contains(words), "{more:?}: {said}");
     }
-    // A store without a key, and one without anybody.
+    // A key store without a key is rejected, and so is an empty trust store.
     let no_key = store("ca.pem");
     assert!(error(&[port, ("ssl.keyStore.location", &no_key), trust]).contains("it holds no private key"));
     let empty = tempfile::Builder::new().suffix(".pem").tempfile().unwrap();
@@ -215,12 +215,12 @@ fn tls_that_cannot_be_kept() {
     assert!(config(&[port, keys, trust, ("ssl.protocol", "TLSv1.2"), ("ssl.clientAuth", "want")]).is_ok());
     let partly = config(&[port, keys, trust, ("ssl.enabledProtocols", "TLSv1.1, TLSv1.3")]).unwrap();
     assert!(partly.notices.lines().iter().any(|line| line.contains("TLSv1.1 is not supported")));
-    // TLS 1.3 alone and suites of 1.2 alone leave nothing.
+    // Enabling only TLS 1.3 with only TLS 1.2 cipher suites leaves no usable protocol version.
     let apart = [("ssl.enabledProtocols", "TLSv1.3"), ("ssl.ciphersuites", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")];
     assert!(error(&[port, keys, trust, apart[0], apart[1]]).contains("none of the protocol versions"));
 }
 
-/// Apache's server starts with each of these, and rejects every client while SASL is required.
+/// Apache's server starts with each of these configurations, and rejects every client if SASL is required.
 #[test]
 fn sasl_without_users_starts_with_a_warning() {
     let locked_out = |more: &[(&str, &str)]| {

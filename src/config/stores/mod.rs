@@ -67,7 +67,7 @@ pub(super) enum StoreError {
     Cipher(String),
 }
 
-/// What a store is read for.
+/// Whether a store is read as a key store or as a trust store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
     /// Private keys, with their certificates.
@@ -76,17 +76,17 @@ pub(super) enum Purpose {
     Trust,
 }
 
-/// What a store holds.
+/// The contents of a store.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    /// Empty if it was read for trust.
+    /// Empty if the store was read as a trust store.
     pub(super) keys: Vec<Identity>,
     /// Standalone certificates, and the first certificate in each key's chain (Java's `TrustStoreUtil`).
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
 impl Store {
-    /// A key and its certificates; `key` is PKCS#8, decrypted, or none if the store was read for trust.
+    /// Adds a key and its certificates. `key` is decrypted PKCS#8, or `None` if the store is read as a trust store.
     fn add_key(&mut self, key: Option<Vec<u8>>, chain: Vec<CertificateDer<'static>>) {
         self.trusted.extend(chain.first().cloned());
         if let Some(key) = key {

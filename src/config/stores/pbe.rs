@@ -16,7 +16,7 @@ const ROUNDS_MAX: u32 = 10_000_000;
 const PBES2: &str = "1.2.840.113549.1.5.13";
 const PBKDF2: &str = "1.2.840.113549.1.5.12";
 
-/// Decrypts `data` with the algorithm of this AlgorithmIdentifier (its items).
+/// Decrypts `data`. `algorithm` holds the items of the AlgorithmIdentifier.
 pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreError> {
     let name = oid_text(algorithm.expect(tag::OID)?.body);
     let mut parameters = algorithm.sequence()?;
@@ -92,10 +92,10 @@ fn pbes2(mut parameters: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>
 
 #[derive(Clone, Copy)]
 enum Cipher {
-    /// Bits of the key.
+    /// AES with this key length in bits.
     Aes(usize),
     TripleDes,
-    /// Bits of the key.
+    /// RC2 with this key length in bits.
     Rc2(usize),
 }
 
@@ -129,7 +129,7 @@ impl Cipher {
     }
 }
 
-/// What a derived secret is for (RFC 7292, B.3).
+/// The ids that select the purpose of a derived secret (RFC 7292, B.3).
 const KEY: u8 = 1;
 const IV: u8 = 2;
 const MAC: u8 = 3;
@@ -156,7 +156,7 @@ fn derive<D: Digest>(password: &[u8], salt: &[u8], rounds: u32, purpose: u8, len
             derived.truncate(len);
             return derived;
         }
-        // Add the hash, repeated to the block size, plus one to each input block.
+        // Add `B + 1` to each input block, where `B` is the hash repeated to the block size.
         for chunk in input.chunks_mut(block) {
             let mut carry = 1;
             for (at, byte) in chunk.iter_mut().enumerate().rev() {
@@ -209,7 +209,7 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, S
     let algorithm = parts.sequence()?;
     let data = parts.expect(tag::OCTET_STRING)?.body;
     let key = decrypt(algorithm, password, data)?;
-    // A wrong password may leave a padding that looks right.
+    // A wrong password may produce valid padding by chance.
     let is_one = Der(&key).sequence().and_then(|mut key| key.small());
     is_one.map(|_| key).map_err(|DerError(_)| StoreError::Password)
 }

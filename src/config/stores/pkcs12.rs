@@ -13,7 +13,7 @@ const SHROUDED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
 const X509_CERTIFICATE: &str = "1.2.840.113549.1.9.22.1";
 const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
-/// Oracle's attribute for the purposes for which a certificate is trusted.
+/// Oracle's attribute that lists the purposes for which a certificate is trusted.
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
 
 /// The bags of a file, by type.
@@ -24,7 +24,7 @@ struct Bags {
 }
 
 struct KeyBag {
-    /// None if the file is read for trust.
+    /// `None` if the file is read as a trust store.
     key: Option<Vec<u8>>,
     id: Option<Vec<u8>>,
 }
@@ -122,7 +122,7 @@ impl Bags {
         for key in std::mem::take(&mut self.keys) {
             let own = self.certificates.iter().find(|bag| bag.id.is_some() && bag.id == key.id);
             let mut chain: Vec<CertificateDer<'static>> = own.map(|bag| bag.certificate.clone()).into_iter().collect();
-            // Bounded: each certificate is taken once.
+            // The loop ends, because each certificate is taken at most once.
             while let Some(next) =
                 chain.last().and_then(|last| self.issuer_of(last)).filter(|next| !chain.contains(next))
             {

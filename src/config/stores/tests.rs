@@ -37,7 +37,7 @@ fn a_key_and_its_chain_out_of_every_kind_of_store() {
         let key = &store.keys[0];
         assert_eq!(key.key.secret_der(), wanted.key.secret_der(), "{name}");
         assert_eq!(key.chain[..2], wanted.chain[..], "{name}");
-        // Those of stores have the authority, too.
+        // In JKS and PKCS#12 stores, the chain also includes the CA certificate.
         assert_eq!(key.chain.len(), if name.ends_with(".pem") { 2 } else { 3 }, "{name}");
     }
 }
@@ -52,7 +52,7 @@ fn what_is_trusted() {
         assert_eq!(store.trusted.len(), 3, "{name}");
         assert!(wanted.iter().all(|certificate| store.trusted.contains(certificate)), "{name}");
     }
-    // Of a key only the first certificate is trusted, as in Java: not the authorities that lie beside it.
+    // As in Java, only the first certificate in a key's chain is trusted, not the CA certificates after it.
     let own = &pem("server.pem").keys[0].chain[0];
     for name in ["server.p12", "server_keytool.jks"] {
         let store = decode(&file(name), kind(name), PASSWORD, Purpose::Trust).unwrap();
@@ -82,7 +82,7 @@ fn damage_is_an_error_and_never_a_panic() {
             assert!(is_refused, "{name} cut at {len}");
         }
     }
-    // A PKCS#12 file has its password's proof at the end, which costs time: only what stands before it is changed here.
+    // Corrupt each byte of the JKS stores only. A PKCS#12 file ends with a MAC that is slow to verify.
     for name in ["server_keytool.jks", "trust.jks"] {
         let whole = file(name);
         for at in 0..whole.len() {

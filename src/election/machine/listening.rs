@@ -10,8 +10,8 @@
 //!   writes still exist, one of the others has them.
 //! - A leader exists: the server follows it. Its history is proven once it has received the leader's.
 //!
-//! A server without a vote does not listen, as it elects nobody. If it gains a vote while it looks for a leader, because another server
-//! tells it a newer configuration, it listens from then on.
+//! A non-voter does not listen, because it cannot affect an election. It starts listening if it becomes a voter during
+//! an election, by receiving a newer configuration from another server.
 //!
 //! Data of epoch 0 was written by a standalone server, so no quorum has acknowledged it.
 
@@ -32,11 +32,11 @@ const PATIENCE_WAITS: u32 = 10;
 pub(super) struct Listening {
     /// Whether the ensemble is known to have data.
     knows_of_data: bool,
-    /// Whether another server has shown a history of an ensemble.
+    /// Whether another server has reported a history written by an ensemble.
     has_heard_history: bool,
     /// The last vote of each connected voter.
     heard: BTreeMap<ServerId, Vote>,
-    /// When this server votes if a quorum has answered and has no data.
+    /// The time at which this server votes, if a quorum has answered and reported no data.
     pub(super) vote_at: Option<Instant>,
 }
 
@@ -46,7 +46,7 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
 }
 
 /// Whether this vote shows a history that a leader has started. An epoch without transactions does not count if this
-/// server has accepted it too: the first leader of a new ensemble got no further.
+/// server has accepted it too. In that case, the first leader of a new ensemble failed before writing anything.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
@@ -131,7 +131,7 @@ impl Election {
     pub(super) fn may_vote(&mut self, now: Instant) {
         let Some(Listening { knows_of_data, has_heard_history, heard, vote_at }) = &self.listening else { return };
         let my_id = self.options.my_id;
-        // A vote for this server dates from before it lost its disk.
+        // Ignore votes for this server: they date from before it lost its disk.
         let answers = || {
             heard
                 .iter()

@@ -17,12 +17,12 @@ use crate::election::ElectionAction;
 const MS: u64 = 1000;
 /// The faults end here.
 const FAULTS_MS: u64 = 20_000;
-/// Everything has to be well by then: the longest pause between two notifications is a minute.
+/// The ensemble must have converged by this time. The longest pause between two notifications is a minute.
 const END_MS: u64 = 150_000;
 const PATIENCE_MS: u64 = 1_500;
 /// More steps than any run takes. This detects a machine whose timer does not advance.
 const STEPS_MAX: u64 = 1_000_000;
-/// How often a server looks whether its leader still leads.
+/// How often a server checks that its leader still leads.
 const STEP_MS: u64 = 20;
 
 /// xorshift64*.
@@ -48,7 +48,7 @@ struct Server {
     /// The durable state: its history and that history's epoch.
     zxid: Zxid,
     epoch: Epoch,
-    /// The outcome it acts on, since when, and whether the leader is established.
+    /// The current election outcome and its time, and whether the leader is established.
     outcome: Option<(Outcome, u64)>,
     established: bool,
     /// `term` counts how often the server was elected or found a leader. `joined` is its leader's `term` when it
@@ -73,9 +73,9 @@ struct World {
     servers: Vec<Server>,
     messages: Vec<Message>,
     sent: u64,
-    /// When the last message of each pair arrives: order within a pair.
+    /// The arrival time of the last message between each pair of servers. It keeps that pair's messages in order.
     last: BTreeMap<(usize, usize), u64>,
-    /// Cut until.
+    /// The time until which each link is cut.
     cut: BTreeMap<(usize, usize), u64>,
     /// The newest history that a quorum has had.
     kept: (Epoch, Zxid),
@@ -158,7 +158,7 @@ impl World {
         self.messages.push(Message { at, number: self.sent, from, to, bytes });
     }
 
-    /// Takes what an election wants done.
+    /// Performs the pending actions of one server's election.
     fn perform(&mut self, place: usize) {
         self.servers[place].election.turn_ended();
         while let Some(action) = self.servers[place].election.poll() {
@@ -189,7 +189,7 @@ impl World {
         self.perform(place);
     }
 
-    /// Crashes and cuts, and what comes back.
+    /// Injects crashes and link cuts, and restarts crashed servers.
     fn happen(&mut self) {
         for place in 0..self.servers.len() {
             if !self.servers[place].up && self.now >= self.servers[place].back_at {
@@ -217,7 +217,8 @@ impl World {
         }
     }
 
-    /// Some of the connection managers notice that a server is gone or back; wrongly now and then, as the world is.
+    /// Reports to a random subset of the other servers that this server is down or up. As in a real network, some of
+    /// them end up with a wrong view.
     fn hint(&mut self, place: usize, is_there: bool) {
         let (now, id) = (self.instant(), self.servers[place].id);
         for other in (0..self.servers.len()).filter(|other| *other != place) {
@@ -232,7 +233,7 @@ impl World {
         }
     }
 
-    /// The reduced broadcast.
+    /// Runs the simplified broadcast protocol.
     fn act_on_outcomes(&mut self) {
         let mut followers = BTreeMap::<usize, BTreeSet<ServerId>>::new();
         for place in 0..self.servers.len() {
@@ -290,7 +291,7 @@ impl World {
     fn step(&mut self) {
         self.steps += 1;
         assert!(self.steps < STEPS_MAX, "time stands still at {} ms", self.now);
-        // To the next thing that happens: a message, a timer, or the next look at the world.
+        // Advance to the next event: a message, a timer, or the next periodic check.
         let next_step = (self.now / STEP_MS + 1) * STEP_MS;
         let next_message = self.messages.iter().map(|message| message.at).min().unwrap_or(u64::MAX);
         let timers = self.servers.iter().filter(|server| server.up).filter_map(|server| server.election.timer());
@@ -328,14 +329,14 @@ impl World {
         }
     }
 
-    /// One leader, and all others with it.
+    /// Whether exactly one server leads and all others follow it.
     fn is_well(&self) -> bool {
         let mut leaders = self.servers.iter().filter(|it| it.election.state() == ServerState::Leading);
         let (Some(leader), None) = (leaders.next(), leaders.next()) else { return false };
         self.servers.iter().all(|it| it.up && it.established && it.election.vote().leader == leader.id)
     }
 
-    /// A stranger calls itself the last server and names the last round to all others, while they vote.
+    /// An attacker impersonates the last server, and sends the highest possible round to all others during an election.
     fn forge_last_round(&mut self) {
         let last = self.servers.len() - 1;
         let forged = Notification {
@@ -382,7 +383,7 @@ fn in_the_end_one_leads_and_nothing_kept_is_lost() {
         elections += world.elections;
         longest = longest.max(world.now - FAULTS_MS);
     }
-    // The faults have to have been worth the name.
+    // Check that the faults caused enough elections.
     assert!(elections > 150 * 6, "only {elections} elections");
     println!("{elections} elections, well again at the latest {longest} ms after the last fault");
 }
@@ -396,7 +397,7 @@ fn the_same_seed_is_the_same_run() {
     assert_ne!(World::run(1, 5, 0).trace, World::run(2, 5, 0).trace);
 }
 
-/// Without faults the first election gives the best history of all that took part in it.
+/// Without faults, the first election picks the best history among the servers that took part.
 #[test]
 fn the_winner_is_the_best_of_its_quorum() {
     for seed in 1..=200 {

@@ -36,7 +36,7 @@ fn started(options: Options) -> Election {
     election
 }
 
-/// A notification of a server in `round`: candidate with its counter in epoch 1.
+/// Builds a notification in `round` for the candidate `leader`, whose zxid is `counter` in epoch 1.
 fn says(state: ServerState, leader: i64, counter: u32, round: i64) -> Notification {
     Notification {
         state,
@@ -117,7 +117,7 @@ fn a_quorum_decides_after_the_wait() {
     assert_eq!((election.state(), election.timer()), (Leading, None));
 }
 
-/// The drain of `finalizeWait`: a better vote in the wait takes the quorum apart again.
+/// A better vote that arrives during `finalizeWait` cancels the pending decision.
 #[test]
 fn a_better_vote_during_the_wait_counts() {
     let mut election = looking(2);
@@ -187,7 +187,7 @@ fn with_every_reachable_voter_heard_there_is_no_wait() {
     election.handle(at(10), ServerId(1), &says(Looking, 1, 6, 2));
     assert_eq!(outcome(&mut election), Some((1, Following)), "in the second round");
 
-    // A candidate that cannot be reached itself gets the whole wait.
+    // If the candidate itself is unreachable, the full wait applies.
     let mut election = early();
     election.handle(at(10), ServerId(3), &says(Looking, 3, 5, 1));
     election.disconnected(at(11), ServerId(3));
@@ -200,7 +200,7 @@ fn a_larger_round_is_joined_and_the_own_vote_weighed_again() {
     let mut election = started(options(2, plain(5, 0)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     sent(&mut election);
-    // In round 7 the proposal 3 of round 1 is forgotten; 1's vote is worse than our own.
+    // In round 7, the proposal from round 1 (server 3) is dropped. Server 1's vote is worse than our own.
     election.handle(at(2), ServerId(1), &says(Looking, 1, 5, 7));
     assert_eq!(election.round(), 7);
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 2, 7)));
@@ -209,7 +209,7 @@ fn a_larger_round_is_joined_and_the_own_vote_weighed_again() {
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 3, 8)));
 }
 
-/// A voter that decides for another leader in the wait takes its vote with it.
+/// A voter that chooses another leader during the wait no longer counts towards the quorum.
 #[test]
 fn a_quorum_that_falls_apart_in_the_wait_decides_nothing() {
     let mut election = started(options(3, plain(5, 0)));
@@ -233,11 +233,11 @@ fn a_laggard_is_told_and_does_not_count() {
     assert!(!election.votes().contains_key(&ServerId(3)));
 }
 
-/// A voter answers all that look, and takes the round only of those that it knows as voters.
+/// A voter answers all looking servers, but adopts a later round only from servers that it knows as voters.
 #[test]
 fn two_looking_servers_do_not_answer_each_other_forever() {
     let four = plain(4, 0);
-    // An observer, and a server that joins: its own file gives it a vote.
+    // The cases are an observer, and a joining server that is a voter only in its own configuration file.
     for (id, own) in [(4, plain(3, 1)), (4, four)] {
         let mut servers = [looking(1), started(options(id, own))];
         servers[1].start(at(1), Zxid::new(Epoch(1), 5), Epoch(1));
@@ -305,7 +305,7 @@ fn a_server_that_lost_its_data_believes_nobody_and_is_not_believed_2325() {
     }
     assert!(election.votes().is_empty());
     assert_eq!(election.timer(), Some(at(200)), "no quorum, so it waits only to tell again");
-    // It may join a leader that the others have.
+    // The server may still join a leader that the others follow.
     election.handle(at(2), ServerId(1), &says(Following, 3, 5, 1));
     election.handle(at(2), ServerId(3), &says(Leading, 3, 5, 1));
     assert_eq!(outcome(&mut election), Some((3, Following)));
@@ -342,7 +342,7 @@ fn weight_0_cannot_be_elected() {
     let mut election = started(options(2, members(text)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 900, 1));
     assert_eq!(election.vote().leader, ServerId(2));
-    // Its vote has no weight either: 2 and 3 are half of the weight, 1 and 2 all of it.
+    // Server 3's vote has no weight either: servers 2 and 3 hold half of the weight, and 1 and 2 hold all of it.
     election.handle(at(1), ServerId(3), &says(Looking, 2, 5, 1));
     assert_eq!(election.timer(), Some(at(200)));
     election.handle(at(1), ServerId(1), &says(Looking, 2, 5, 1));
@@ -362,7 +362,7 @@ fn an_observer_votes_for_nobody_and_follows_the_quorum() {
     election.handle(at(1), ServerId(3), &says(Leading, 3, 5, 6));
     assert_eq!(outcome(&mut election), Some((3, Observing)));
     assert_eq!((election.state(), election.round()), (Observing, 6));
-    // Votes of servers that still look do as well, and its own is not among them.
+    // A quorum of servers that are still looking is enough too. The observer's own vote does not count.
     let mut election = looking(4);
     for (from, ms) in [(1, 1), (2, 2)] {
         election.handle(at(ms), ServerId(from), &says(Looking, 2, 5, 1));
@@ -445,13 +445,13 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     election.handle(at(1), ServerId(2), &established(Following, 5, 6));
     assert_eq!(outcome(&mut election), Some((3, Following)));
 
-    // One that has not updated its vote keeps its old epoch, and is no help.
+    // A follower that has not updated its vote reports its old epoch, and does not count towards the quorum.
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &established(Leading, 9, 4));
     election.handle(at(1), ServerId(2), &says(Following, 3, 5, 6));
     assert_eq!(outcome(&mut election), None);
 
-    // From an old server without a version the epoch does not count.
+    // The epoch is ignored in an old server's unversioned notification.
     let old = Notification { version: 0, ..says(Following, 3, 5, 6) };
     election.handle(at(2), ServerId(2), &old);
     assert_eq!(outcome(&mut election), Some((3, Following)));
@@ -474,7 +474,7 @@ fn the_established_epoch_is_reported_1732() {
         told.iter().any(|it| matches!(it, ElectionAction::Send { notification, .. } if notification.peer_epoch == 2)),
         "{told:?}"
     );
-    // A new election begins with what is on disk, in a new round.
+    // A new election starts a new round with the values from disk.
     election.start(at(500), Zxid::new(Epoch(2), 1), Epoch(2));
     assert_eq!((election.round(), election.vote().peer_epoch, election.state()), (2, 2, Looking));
 }
@@ -506,12 +506,13 @@ fn a_vote_is_told_again_less_and_less_often() {
         assert_eq!(sent(&mut election).len(), 2);
     }
     assert_eq!(waits, [200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 51_200, 60_000, 60_000]);
-    // A new election is quick again.
+    // A new election resets the resend backoff.
     election.start(at(now), Zxid(5), Epoch(1));
     assert_eq!(election.timer(), Some(at(now + 200)));
 }
 
-/// An observer that began to look long before there was a leader would ask again only a minute later (a mixed ensemble's test).
+/// With the normal backoff, an observer that started looking long before a leader existed would wait a minute to ask
+/// again. A mixed-ensemble test found this.
 #[test]
 fn who_hears_of_a_leader_asks_again_soon() {
     let mut election = looking(1);
@@ -565,7 +566,7 @@ fn zk3829_zk2212_a_newer_configuration_is_taken_over_only_while_looking_and_only
         actions(election).into_iter().any(|it| matches!(it, ElectionAction::MembershipSeen(_)))
     };
 
-    // ZOOKEEPER-3829: never with reconfig off; the vote itself counts.
+    // ZOOKEEPER-3829: with reconfig disabled, the configuration is ignored, but the vote still counts.
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &newer(four));
     assert!(!seen(&mut election));
@@ -577,7 +578,7 @@ fn zk3829_zk2212_a_newer_configuration_is_taken_over_only_while_looking_and_only
     election.handle(at(1), ServerId(3), &newer(four));
     let told = actions(&mut election);
     assert_eq!(told[0], ElectionAction::MembershipSeen(members(four)));
-    // A new round among the new members; the vote that came with it is left out.
+    // A new round starts among the new members. The vote that carried the configuration is dropped.
     assert_eq!((told.len(), election.round(), election.membership().version), (4, 2, 9));
     election.handle(at(2), ServerId(5), &says(Looking, 5, 9, 2));
     assert_eq!(election.vote().leader, ServerId(5));
@@ -604,7 +605,8 @@ fn zk3829_zk2212_a_newer_configuration_is_taken_over_only_while_looking_and_only
     assert!(!seen(&mut election), "who has a leader gets configurations from it");
 }
 
-/// Versions of configurations are zxids and are kept for ever: no leader could make a newer one than the last.
+/// Configuration versions are zxids and never decrease. If a server adopted the highest possible version, no leader
+/// could create a newer one.
 #[test]
 fn one_vote_does_not_bring_a_configuration_that_no_leader_can_replace() {
     let version = |epoch: u32| Zxid::new(Epoch(epoch), 1).0;
@@ -654,7 +656,7 @@ fn with_a_proposed_configuration_both_have_to_agree() {
     election.tick(at(202));
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 
-    // Committed: the old members count no more.
+    // Once the configuration is committed, the old members no longer count.
     let mut election = started(options(1, plain(3, 0)));
     election.set_membership(at(1), next, None);
     assert_eq!(election.round(), 2);
@@ -703,7 +705,7 @@ fn both_configurations_decide_while_one_is_proposed() {
     let next = members("server.1=h1:2888:3888\nserver.4=h4:2888:3888\nserver.5=h5:2888:3888\nversion=100000005");
     election.set_membership(at(0), plain(3, 1), Some(next));
     actions(&mut election);
-    // 3 and 1 are a quorum of the first, not of the second.
+    // Servers 3 and 1 are a quorum of the committed configuration, but not of the proposed one.
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     let is_decided =
         |election: &mut Election| actions(election).iter().any(|one| matches!(one, ElectionAction::Elected(_)));
@@ -715,7 +717,8 @@ fn both_configurations_decide_while_one_is_proposed() {
     assert!(is_decided(&mut election));
 }
 
-/// One member, which takes a second one: the second needs the first to find a candidate, and the first needs the second's vote.
+/// An ensemble grows from one member to two. The second needs the first to find a candidate, and the first needs the
+/// second's vote.
 fn growing(my_id: i64) -> Election {
     let (one, two) =
         ("server.1=h1:2888:3888\nversion=100000000", "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nversion=100000002");
@@ -736,7 +739,8 @@ fn joins_the_later_round_of_a_voter_without_a_candidate() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// The observer does not know that it is to vote, and the leader that proposed it cannot win without it (seed 947 of the simulator).
+/// The observer does not know that the proposed configuration makes it a voter. The leader that proposed the
+/// configuration cannot win without the observer (seed 947 of the simulator).
 #[test]
 fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     let mut observer = started(Options::new(ServerId(2), plain(1, 1)));
@@ -756,7 +760,7 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// An Apache server drops a vote without a candidate, with its round.
+/// An Apache server drops a vote without a candidate, and so never learns the sender's round.
 #[test]
 fn a_joining_server_takes_the_first_candidate_even_of_an_earlier_round() {
     let mut election = growing(2);
@@ -766,7 +770,7 @@ fn a_joining_server_takes_the_first_candidate_even_of_an_earlier_round() {
     assert_eq!(sent(&mut election), [(1, Looking, 1, 2)]);
 }
 
-/// The leader that proposed the configuration had not logged the record when it failed, and this server has.
+/// The leader that proposed the configuration failed before logging the record, but this server has logged it.
 #[test]
 fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);
@@ -782,7 +786,7 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     assert_eq!(outcome(&mut election), Some((2, Leading)));
 }
 
-/// A voter that has not heard of the proposed configuration ignores its candidates.
+/// A voter that does not know the proposed configuration ignores candidates that are voters only in that configuration.
 #[test]
 fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
@@ -878,7 +882,7 @@ fn zookeeper_2325_a_wiped_server_elects_no_leader_that_may_lack_its_lost_writes(
     assert_eq!(candidate(&election), (1, LOST));
     election.handle(at(4), ServerId(2), &says(Looking, 2, 5, 1));
     assert_eq!(candidate(&election).0, 3, "all have answered: it votes for the best of them");
-    // In later rounds, too, it never votes for a shorter history.
+    // In later rounds too, the server never votes for a shorter history.
     let round = election.round();
     election.handle(at(5), ServerId(2), &says(Looking, 2, 5, round + 4));
     assert_eq!((candidate(&election).0, election.round()), (3, round + 4));
@@ -916,7 +920,7 @@ fn a_server_alone_waits_for_nobody() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// Its disk was lost with its configuration file, and zoo.cfg is from before it had a vote.
+/// The server lost its disk, including its dynamic configuration file. Its zoo.cfg dates from before it became a voter.
 #[test]
 fn a_wiped_server_listens_when_it_hears_that_it_has_a_vote() {
     let newer =

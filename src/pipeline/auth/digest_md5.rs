@@ -111,7 +111,7 @@ impl DigestMd5 {
         match std::mem::replace(self, Self::Over) {
             _ if message.len() > MESSAGE_BYTES_MAX => Err(Refused::TooLong(message.len())),
             Self::Begun => {
-                // Hexadecimal: nothing in it has to be quoted.
+                // A hexadecimal nonce needs no escaping.
                 let nonce = hex(&nonce());
                 let challenge = format!("realm=\"{HOST}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess");
                 *self = Self::Challenged(nonce);

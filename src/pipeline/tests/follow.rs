@@ -7,7 +7,7 @@ use crate::wire::multi::create2s_of;
 
 const MONO: Instant = Instant(0);
 
-/// A pipeline that follows, of another hash seed.
+/// A follower's pipeline, with a different hash seed.
 fn follower(options: &Options) -> Pipeline {
     let tree = Tree::new(tree::Options { owners: options.owners(), hash_seed: 99, ..tree::Options::default() });
     let mut pipeline =
@@ -38,7 +38,7 @@ fn record(header: TxnHeader, txn: Txn<'_>) -> Vec<u8> {
     log
 }
 
-/// The record that made the bench's session.
+/// The record that created the bench's session.
 fn first_record(bench: &Bench) -> Vec<u8> {
     let header = TxnHeader { session: bench.session, cxid: 0, zxid: Zxid(1), time: NOW, op: OpCode::CREATE_SESSION };
     record(header, Txn::CreateSession { timeout_ms: 10_000 })
@@ -52,7 +52,8 @@ struct Counts {
     only_forwarded: usize,
 }
 
-/// Each request three ways: processed by a server alone; forwarded to a leader; and both servers' records followed.
+/// Runs each request three ways: a single server processes it, a leader processes it as a forwarded request, and
+/// followers apply both servers' records.
 struct Servers {
     bench: Bench,
     leader: Pipeline,
@@ -64,7 +65,7 @@ impl Servers {
     fn new(options: &Options) -> Self {
         let mut bench = Bench::with(options.clone());
         bench.authenticate("bob:secret");
-        // Alone it would log create2 in a multi as it is.
+        // A standalone server would log create2 in a multi unchanged.
         bench.pipeline.ensemble = member();
         let (mut of_bench, mut leader, mut of_leader) = (follower(options), follower(options), follower(options));
         for pipeline in [&mut of_bench, &mut leader, &mut of_leader] {
@@ -149,7 +150,7 @@ impl Servers {
                 counts.only_forwarded += 1;
                 assert!(is_live || op == OpCode::CLOSE_SESSION);
                 assert_eq!(answered.err, outcome.done.err, "{op}");
-                // What the leader has logged beyond: a refusal, which changes nothing but the zxid.
+                // Only the leader logged a record: an error transaction, which changes nothing but the zxid.
                 self.of_bench.follow(MONO, &led, &mut changes).expect("a record that can be followed");
                 let header = TxnRecord::decode(&led).expect("a record").header;
                 assert_eq!(header.op, OpCode::ERROR);
@@ -193,7 +194,7 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
     let mut open = vec![(servers.bench.session, ONE)];
     let mut next_owner = 2;
     for _ in 0..steps {
-        // One numbering for both, though the leader sometimes logs what the server alone does not.
+        // Keep both zxids equal, because the leader logs some requests that the single server does not.
         servers.bench.pipeline.zxid = servers.leader.zxid();
         if open.len() < 3 || dice.roll(100) == 0 {
             let owner = Owner(next_owner);
@@ -286,7 +287,7 @@ fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
     assert_eq!(pipeline.digest_mismatches(), 1);
 }
 
-/// ZOOKEEPER-2846: a state that is not the leader's is noticed at the next record that has a digest.
+/// ZOOKEEPER-2846: a follower detects a diverged state at the next record that has a digest.
 #[test]
 fn zookeeper_2846_data_tree_compare_digest() {
     let mut bench = Bench::new();
@@ -297,7 +298,7 @@ fn zookeeper_2846_data_tree_compare_digest() {
         (followed.digest_ok, followed.mismatch, pipeline.digest_mismatches())
     };
     let len_of_digest = TxnDigest::LEN;
-    // Ours differs from here on: the leader's "/a" holds something else.
+    // The follower's tree diverges here: its "/a" has different data than the leader's.
     let log = bench.create("/a", 0).log;
     let mut other = log.clone();
     let at = log.windows(4).position(|window| window == b"data").expect("its data");
@@ -309,7 +310,7 @@ fn zookeeper_2846_data_tree_compare_digest() {
     assert_eq!((mismatch.zxid, mismatch.expected), (bench.pipeline.zxid(), expected));
     assert_ne!(mismatch.actual, expected);
     assert_eq!(follow(&bench.create("/b", 0).log), (false, None, 2), "counted, not told again");
-    // Nothing to compare: a refusal has no digest, and another way of computing is not ours.
+    // No digest is compared if the record is an error transaction, or if its digest version is unknown.
     assert_eq!(follow(&bench.create("/b", 0).log), (true, None, 2));
     let mut log = bench.create("/c", 0).log;
     let at = log.len() - len_of_digest;
@@ -421,7 +422,8 @@ fn damaged_records_are_errors_or_transactions_and_nothing_else() {
             }
             let mut log = bench.send_bytes(op, &body).log;
             for _ in 0..dice.roll(3) {
-                // Spare the zxid's upper bytes: after a zxid far in the future, every record would be out of order.
+                // Do not corrupt the zxid's upper bytes: after a zxid far in the future, every record would be out of
+                // order.
                 let at =
                     dice.pick(&[0, 8, 18, 19, 20, 28, 31]).max(dice.roll(1 + log.len() as u64 * 2) % (1 + log.len()));
                 if let Some(byte) = log.get_mut(at).filter(|_| !(12..20).contains(&at)) {

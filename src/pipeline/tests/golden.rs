@@ -34,7 +34,7 @@ fn pipeline() -> Pipeline {
     Pipeline::new(options, tree, Sessions::new(2000, SessionId(1)), Zxid::ZERO)
 }
 
-/// The order of a closeSession's paths is that of a hash set in Apache: none that could be relied on.
+/// Sorts the paths of a closeSession record, because Apache writes them in unspecified hash set order.
 fn sorted(record: &[u8]) -> Vec<u8> {
     let mut record = TxnRecord::decode(record).expect("a record that decodes");
     if let Txn::CloseSession { paths: Some(paths) } = &mut record.txn {
@@ -48,7 +48,7 @@ fn sorted(record: &[u8]) -> Vec<u8> {
 #[test]
 fn what_apache_logs_and_answers() {
     let mut leader = pipeline();
-    // A member of an ensemble writes what servers as old as this one can read (ZOOKEEPER-4026).
+    // An ensemble member writes records that Apache 3.8.0 can read (ZOOKEEPER-4026).
     leader.ensemble = Some(MemberOptions::default());
     let mut follower = pipeline();
     follower.join(MemberOptions::default());
@@ -104,7 +104,7 @@ fn what_apache_logs_and_answers() {
         }
         *seen.entry((header.op, request.op)).or_insert(0) += 1;
 
-        // And a follower of Apache's leader: its own record, and the answer from that.
+        // A follower applies the record of Apache's leader, and builds the reply from it.
         let followed = follower.follow(Instant(0), &step.record, &mut changes).expect("a record that can be followed");
         assert!(followed.digest_ok, "behind {}", header.zxid);
         if !step.answer.is_empty() {
@@ -120,7 +120,7 @@ fn what_apache_logs_and_answers() {
     assert_every_write_is_covered(&seen);
 }
 
-/// `seen` has the operation of each transaction, and that of the request which caused it.
+/// `seen` has the operation of each transaction, paired with the operation of the request that caused it.
 fn assert_every_write_is_covered(seen: &BTreeMap<(OpCode, OpCode), u32>) {
     for op in [
         OpCode::CREATE,

@@ -46,7 +46,7 @@ fn owners_of_learners_are_no_connections() {
     for link in [0, 1, u32::MAX] {
         assert_eq!(Owner::learner(link).as_learner(), Some(link));
     }
-    // As the replica packs a connection: the shard, a generation that is not 0, the slot.
+    // The replica packs a connection as its shard, a nonzero generation and its slot.
     let connections = [0x0000_0001_0000_0000, 0xFF00_0001_0000_0000, 0xFFFF_FFFF_FFFF_FFFF, 1];
     assert!(connections.iter().all(|owner| Owner(*owner).as_learner().is_none()));
 }
@@ -74,7 +74,7 @@ fn zookeeper_1277_the_counter_does_not_roll_over() {
     let overrun = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| bench.create("/b", 0)));
     let message = *overrun.expect_err("our own mistake").downcast::<String>().expect("a message");
     assert!(message.contains("the epoch is full"), "{message}");
-    // One server alone counts on.
+    // A standalone server lets the counter overflow into the next epoch.
     let mut alone = Bench::new();
     alone.pipeline.zxid = Zxid::new(Epoch(1), u32::MAX);
     assert!(!alone.pipeline.is_epoch_full());
@@ -100,7 +100,7 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert!(record.digest.is_some());
     assert_eq!(bench.pipeline.sessions().timeout_ms(chosen), Some(7000), "the learner has negotiated");
     assert_eq!(bench.pipeline.sessions().owner(chosen), Some(LINK));
-    // Its requests come over this link, and over no other.
+    // The session's requests are accepted only from the link that owns it.
     let mut body = Vec::new();
     let request = CreateRequest { path: "/e".into(), data: None, acl: AclList::OPEN, flags: 1, ttl_ms: -1 };
     request.encode(OpCode::CREATE, &mut body);
@@ -114,7 +114,7 @@ fn learners_choose_the_ids_of_their_sessions() {
     let (done, log) = forward(&mut bench, chosen, 2, OpCode::CREATE, &body);
     assert_eq!(done.err, ErrorCode::SESSION_MOVED);
     assert_eq!(TxnRecord::decode(&log).expect("a record").txn, Txn::Error { err: ErrorCode::SESSION_MOVED });
-    // Its end comes over any, and takes the ephemeral along.
+    // A close is accepted from any link, and deletes the ephemeral.
     let (done, log) = forward(&mut bench, chosen, 3, OpCode::CLOSE_SESSION, &[]);
     assert!(done.logged && !done.close);
     assert_eq!(done.ended, Some(Owner::learner(4)));
@@ -122,8 +122,8 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert_eq!(bench.pipeline.revalidate(MONO, chosen, 9000, LINK), Err(SessionError::Unknown), "it is over");
 }
 
-/// A learner may forward a second `createSession` for a session that has moved. The end of the session goes to the connection that it
-/// has, and there is none of the name `MOVED`.
+/// A learner may forward a second `createSession` for a session that has moved. The session's end must still be
+/// reported to its real connection, because `MOVED` is not a connection.
 #[test]
 fn a_moved_session_always_has_a_connection() {
     let mut bench = led(Options::default());
@@ -208,11 +208,11 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     assert_eq!(bench.pipeline.sessions_mut().expire(at_ms(22_000)), [session]);
 }
 
-/// A version that a leader has cut, and what was true then.
+/// A version that the leader created, and the state at that time.
 struct Checkpoint {
     version: Version,
     sessions: Vec<(SessionId, i32)>,
-    /// Records until then.
+    /// The number of records logged up to this version.
     records: usize,
 }
 
@@ -220,7 +220,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
     let mut dice = Dice::of_seed(seed);
     let mut bench = led(Options { extended_types: true, ..Options::default() });
     bench.authenticate("bob:secret");
-    // Follows what is committed, and in the end what was kept.
+    // The follower applies the committed records, and finally the records that were not rolled back.
     let mut follower = Bench::with(bench.pipeline.options().clone()).pipeline;
     follower.join(MemberOptions::default());
     let (mut epoch, mut rewinds, mut undone) = (1, 0, 0);
@@ -253,7 +253,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
             cuts.push_back(Checkpoint { version, sessions: sessions_of(&bench.pipeline), records: records.len() });
         }
         if cuts.len() > 6 {
-            // The oldest is committed.
+            // Commit the oldest version.
             let cut = cuts.pop_front().expect("there are some");
             for record in &records[followed..cut.records] {
                 follower.follow(MONO, record, &mut Vec::new()).expect("a record that can be followed");
@@ -333,7 +333,8 @@ fn who_stands_down_keeps_what_is_in_the_log() {
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
     assert_eq!(bench.pipeline.sessions().owner(other), None);
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
-    // An epoch without a transaction leaves no trace in the zxid: the next leader's may be of an older one.
+    // An epoch without a transaction does not change the zxid, because the next leader's zxid may be from an older
+    // epoch.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
     bench.pipeline.step_down(MONO);
     assert_eq!(bench.pipeline.zxid(), last);
@@ -386,7 +387,7 @@ fn init_config_in_zk_database() {
     assert_eq!((bench.pipeline.view().digest(), bench.pipeline.view().zxid()), (digest, zxid));
     assert_eq!(changes.iter().map(|change| &*change.path).collect::<Vec<_>>(), [config]);
     assert_eq!(bench.create("/b", 0).err(), ErrorCode::OK);
-    // A version of the tree from before does not show it, and a state without the znode gets one.
+    // Earlier versions of the tree do not show the configuration. If the znode is missing, `set_config` creates it.
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: NOW, op: OpCode::DELETE };
     bench.pipeline.tree.apply(&header, &Txn::Delete { path: config.into() }, &mut changes);
     assert!(!bench.exists(config));
@@ -426,7 +427,7 @@ fn lists_that_grow_are_foretold() {
     let mut bodies = [(OpCode::CREATE, Vec::new()), (OpCode::MULTI, Vec::new())];
     request.encode(OpCode::CREATE, &mut bodies[0].1);
     encode_multi(&ops, &mut bodies[1].1);
-    // Of more than a few identities, each is stored once for all entries.
+    // If a client has many identities, each is stored only once for all `auth` entries.
     for (users, len_min) in [(0..12, 5_000), (12..400, 15_000)] {
         for user in users {
             bench.authenticate(&format!("user-{user}:secret"));

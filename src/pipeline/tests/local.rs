@@ -119,7 +119,7 @@ fn ephemeral_on_local_session() {
     assert_eq!(bench.pipeline.upgrade_for(bench.session, OpCode::CREATE, &body), Upgrade::Refused(err));
     let outcome = bench.send_bytes(OpCode::CREATE, &body);
     assert_eq!((outcome.err(), outcome.record().txn), (err, Txn::Error { err }));
-    // Apache looks at the mode first.
+    // Apache checks the mode first.
     let outcome = bench.create_as(OpCode::CREATE, "/e", 1, 5, AclList::OPEN);
     assert_eq!(outcome.err(), err);
     let request = |flags| CreateRequest { path: "/e".into(), data: None, acl: AclList::OPEN, flags, ttl_ms: -1 };
@@ -128,7 +128,7 @@ fn ephemeral_on_local_session() {
     let Txn::Multi(subs) = outcome.record().txn else { panic!("a multi") };
     assert_eq!(subs[1].txn, Txn::Error { err });
 
-    // The leader of a learner's client only knows that the session is none of its own; the learner knows better.
+    // The leader only knows that the session is not its own, so the learner determines the error.
     let mut learner = local(ensemble, false);
     let (to, reply) = route(&mut learner, OpCode::CREATE, &body);
     assert_eq!(to, Route::Forward { upgrade_ms: None, refused: Some(err) });
@@ -149,7 +149,7 @@ fn ephemeral_on_local_session() {
     let forwarded = Request { op: OpCode::CREATE, body: &plain, ..forwarded };
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &forwarded, &mut sink).err, ErrorCode::OK);
-    // Unless the id is one of the leader's own: then it was a session of its own, which is over.
+    // An unknown session with an id that the leader assigned was the leader's own, and has ended.
     let own = Request { session: SessionId(bench.session.0 + 99), ..forwarded };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &own, &mut sink).err, ErrorCode::SESSION_EXPIRED);
 }
@@ -247,7 +247,7 @@ fn a_learner_asks_the_leader_for_sessions_that_come_back() {
     assert_eq!(reopen(local, &password(local)), LearnerReopened::Here(here));
     assert_eq!(bench.pipeline.revalidated(MONO, global, 4000, TWO, false), Reopened::Refused);
     assert_eq!(bench.pipeline.touch(global, TWO, MONO), Err(SessionError::Unknown));
-    // The leader knows it, and here its creation is still to come.
+    // The leader knows the session, but this server has not applied its createSession yet.
     let ok = |previous_owner| Reopened::Ok { timeout_ms: 4000, previous_owner };
     assert_eq!(bench.pipeline.revalidated(MONO, global, 4000, ONE, true), ok(None));
     assert_eq!(bench.pipeline.revalidated(MONO, global, 4000, TWO, true), ok(Some(ONE)));

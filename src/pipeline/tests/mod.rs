@@ -28,11 +28,11 @@ const NOW: WallTime = WallTime(1_700_000_000_000);
 const ONE: Owner = Owner(1);
 const TWO: Owner = Owner(2);
 
-/// What came of one request.
+/// The result of one request.
 #[derive(Debug)]
 struct Outcome {
     done: Done,
-    /// None if there was no answer.
+    /// `None` if there was no reply.
     reply: Option<(ReplyHeader, Vec<u8>)>,
     log: Vec<u8>,
     changes: Vec<Change>,
@@ -173,7 +173,7 @@ impl Bench {
     }
 }
 
-/// The frames of a buffer.
+/// Splits a buffer into its frames.
 fn frames(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut frames = Vec::new();
     while !bytes.is_empty() {
@@ -196,7 +196,7 @@ fn acl(entries: &[(Perms, &'static str, &str)]) -> AclList<'static> {
     AclList::from_entries(entries.iter())
 }
 
-/// A znode whose numbers no client could have brought about.
+/// Applies a transaction directly to the tree, to give a znode counter values that no client could produce.
 fn replay(pipeline: &mut Pipeline, op: OpCode, txn: &Txn<'_>) {
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid: pipeline.zxid, time: NOW, op };
     assert_eq!(pipeline.tree.apply(&header, txn, &mut Vec::new()).err, ErrorCode::OK);

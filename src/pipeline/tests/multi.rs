@@ -1,4 +1,4 @@
-//! `multi`: all or nothing, each operation seeing those before it.
+//! `multi` is atomic, and each operation sees the effects of the earlier ones.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn check(path: &str, version: i32) -> MultiOp<'_> {
     MultiOp::Check(PathVersionRequest { path: path.into(), version })
 }
 
-/// The errors of a multi's results, 0 for those that are none.
+/// The error code of each result of a multi, or 0 for success.
 fn results(outcome: &Outcome) -> Vec<i32> {
     let mut body = outcome.body();
     let mut errs = Vec::new();
@@ -97,7 +97,7 @@ fn a_failed_multi_leaves_no_trace() {
     assert_eq!(bench.create("/q-", 2).path(), "/q-0000000001");
     let record = outcome.record();
     let Txn::Multi(subs) = &record.txn else { panic!("{:?}", record.txn) };
-    // As Apache's: what was prepared before the failure, and errors from there on.
+    // As in Apache, the record has the operations before the failure, and errors from there on.
     let ops: Vec<OpCode> = subs.iter().map(|sub| sub.op).collect();
     let error = OpCode::ERROR;
     assert_eq!(ops, [OpCode::CREATE, OpCode::SET_DATA, OpCode::CREATE, error, error, error]);

@@ -9,7 +9,7 @@ const MONO: Instant = Instant(0);
 const LINK: Owner = Owner::learner(3);
 const SECRET: Secret = [5; 16];
 
-/// A bench whose first session is from before the key.
+/// A bench whose first session was created before keys were enabled.
 fn keyed() -> Bench {
     let mut bench = Bench::new();
     bench.pipeline.use_session_keys(SECRET);
@@ -57,7 +57,7 @@ fn a_standalone_server_protects_new_sessions_and_keeps_older_ones() {
     assert!(!reopens(&mut bench, session, &apaches(session)));
     assert!(reopens(&mut bench, session, &password));
     assert!(reopens(&mut bench, older, &apaches(older)), "an upgrade ends no session");
-    // Only the first session brings the key. The log alone gives it back.
+    // Only the first session's record carries the key. Replaying the log is enough to restore the key.
     let (next, later) = create(&mut bench);
     assert_eq!((next.session.0, later.len() < record.len()), (session.0 + 1, true));
     let mut replayed = Bench::new();
@@ -115,7 +115,7 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
         assert!(bench.pipeline.is_password_of(session, &told));
     }
 
-    // The next key is for other sessions.
+    // The next key applies only to new sessions.
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
     assert!(
         leader.pipeline.is_password_of(session, &told) && leader.pipeline.is_password_of(session, &apaches(session))

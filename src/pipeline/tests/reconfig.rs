@@ -56,7 +56,7 @@ fn it_becomes_a_transaction_whose_zxid_is_the_version() {
     assert_eq!((stat.version, stat.mzxid, stat.mtime), (-1, record.header.zxid, NOW));
     assert_eq!(bench.pipeline.take_reconfigured().expect("it was").to_text(), text);
     assert_eq!(bench.pipeline.take_reconfigured(), None);
-    // Nothing of it counts in the digest, and a follower makes the same answer of it.
+    // The configuration does not affect the digest, and a follower builds the same reply from the record.
     assert_eq!(record.digest.map(|digest| digest.tree), Some(bench.pipeline.view().digest()));
     let mut follower = Bench::with(enabled());
     follower.pipeline.join(MemberOptions { server_id: ServerId(2), ..MemberOptions::default() });
@@ -83,7 +83,7 @@ fn of_several_errors_the_first_is_told() {
     let stale = ReconfigRequest { from_version: 7, ..joining("some thing") };
     let bad = joining("some thing");
     for (options, request, view, is_super, err) in [
-        // If it is disabled, every request is rejected.
+        // If reconfiguration is disabled, every request is rejected.
         (Options::default(), &bad, view(none), false, ErrorCode::RECONFIG_DISABLED),
         (enabled(), &stale, QuorumView { is_pending: true, ..view(none) }, false, ErrorCode::RECONFIG_IN_PROGRESS),
         (enabled(), &stale, view(none), false, ErrorCode::BAD_VERSION),

@@ -113,7 +113,7 @@ fn without_the_list_the_record_is_bare() {
 fn a_list_too_long_for_the_log_is_left_out() {
     let mut bench = Bench::new();
     let long = "x".repeat(64 << 10);
-    // More than 1 MiB. Apache's servers refuse records above 2 MiB, whatever ours allow.
+    // The paths exceed 1 MiB. Apache's servers reject records above 2 MiB, regardless of this server's limit.
     for number in 0..=16 {
         assert_eq!(bench.create(&format!("/{long}{number}"), 1).err(), ErrorCode::OK);
     }
@@ -138,7 +138,7 @@ fn expired_sessions_are_closed_through_the_log() {
     assert!(!bench.exists("/e"));
 }
 
-/// What one step of a long end logs.
+/// Runs one step of a long end, and returns its result and log record.
 fn continue_end(bench: &mut Bench) -> (Done, Vec<u8>) {
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };

@@ -1,4 +1,4 @@
-//! Single writes: `PrepRequestProcessor` and what `FinalRequestProcessor` answers.
+//! Single writes: the checks of `PrepRequestProcessor` and the replies of `FinalRequestProcessor`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What every role does for the sessions and connections of its own clients.
+//! Handling of local clients' sessions and connections, shared by all roles.
 
 use super::state::Core;
 use crate::ids::{SessionId, Zxid};

@@ -19,7 +19,7 @@ struct InFlight {
     segments: Vec<Segment>,
     /// Number of `sync` requests that wait for a quorum to confirm the leader.
     unconfirmed_syncs: u32,
-    /// The answer to a reconfiguration is in it, and the configuration is not saved yet.
+    /// The batch holds the response to a reconfiguration whose configuration is not saved yet.
     awaits_configuration: bool,
     /// The sessions at its last version, if that version is to become a snapshot.
     snapshot_sessions: Option<SessionList>,
@@ -42,7 +42,7 @@ impl InFlight {
     }
 }
 
-/// Publishes batches in launch order, whatever each one waits for.
+/// Publishes batches in launch order, even if a later batch is ready first.
 pub(crate) struct CommitQueue {
     batches: VecDeque<InFlight>,
     /// The newest version that clients may know of.
@@ -101,7 +101,8 @@ impl CommitQueue {
         });
     }
 
-    /// Marks the batches up to `through` as committed. Tells `each` when a batch's records were made and launched.
+    /// Marks the batches up to `through` as committed. Calls `each` per batch with its records' creation times and its
+    /// launch time.
     pub(super) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&Moments, Instant)) {
         for batch in &mut self.batches {
             match batch.uncommitted {
@@ -127,7 +128,7 @@ impl CommitQueue {
         self.batches.iter().any(|batch| batch.awaits_configuration && batch.is_committed())
     }
 
-    /// Ends that wait. Returns whether a batch was waiting.
+    /// Releases the batches that wait for a configuration to be saved. Returns whether there were any.
     pub(super) fn release_configuration(&mut self) -> bool {
         let mut was_held = false;
         for batch in self.batches.iter_mut().filter(|batch| batch.is_committed()) {

@@ -128,7 +128,7 @@ impl OpenBatch {
         &self.record
     }
 
-    /// Moves that record into the batch.
+    /// Moves the pipeline's new record into the batch.
     pub(super) fn add_record(&mut self, zxid: Zxid, now: Instant) {
         self.contents.log.push(zxid, &self.record);
         self.record.clear();

@@ -26,8 +26,8 @@ pub(super) struct SnapshotTrigger {
 }
 
 impl SnapshotTrigger {
-    /// Fires after between half of and all of `txns_max` transactions or `bytes_max` bytes, or fewer if snapshots are small (0: no limit in
-    /// bytes).
+    /// The trigger fires when 50% to 100% of `txns_max` transactions or `bytes_max` bytes are logged. The byte limit is
+    /// lower if snapshots are small. A `bytes_max` of 0 disables it.
     pub(super) fn new(txns_max: u64, bytes_max: u64, seed: u64) -> Self {
         let mut trigger = Self {
             txns_max,

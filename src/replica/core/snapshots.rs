@@ -12,7 +12,7 @@ pub(super) type SessionList = Vec<(SessionId, i32)>;
 /// Decides when to write a snapshot, and tracks it until it is written.
 pub(crate) struct Snapshots {
     trigger: SnapshotTrigger,
-    /// From the claim until the storage has written or cancelled the snapshot.
+    /// True from the claim until the storage has written or canceled the snapshot.
     is_running: bool,
     /// A snapshot that waits for the log to be durable through its version.
     waiting: Option<(Version, SessionList)>,
@@ -57,8 +57,8 @@ impl Snapshots {
         self.trigger.written(len);
     }
 
-    /// Gives up a snapshot that still waits for its commit (`is_uncommitted`) or for the log, and makes the next one
-    /// due at once. It is marked as running, but would never be written.
+    /// Abandons a snapshot that still waits for its commit (`is_uncommitted`) or for the log, and makes the next one
+    /// due at once. The abandoned snapshot would otherwise stay marked as running and never be written.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;

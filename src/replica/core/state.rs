@@ -188,8 +188,8 @@ impl Core {
         self.open.reply(connection, kind);
     }
 
-    /// Prepares the open segment for a connection's next write. Starts a new segment if this one holds the previous
-    /// write, and reads wait for the state between the two (`after_read`).
+    /// Prepares the open segment for a connection's next write. Starts a new segment if the open one holds the
+    /// connection's previous write and reads need the state between the two writes (`after_read`).
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
             let version = self.cut_segment_version();
@@ -258,7 +258,7 @@ impl Core {
     }
 
     /// Marks batches up to `through` as committed: durable locally on a standalone server, or on a quorum in an
-    /// ensemble. Tells `each` when a batch's records were made and launched.
+    /// ensemble. Calls `each` per batch with its records' creation times and its launch time.
     pub(crate) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&mut Meter, &Moments, Instant)) {
         self.queue.commit(through, |made, launched| each(&mut self.meter, made, launched));
     }

@@ -1,4 +1,4 @@
-//! What a role borrows from the member, and how it gives up.
+//! The state that a role borrows from the member, and the error by which a role steps down.
 
 use super::backoff::Backoff;
 use super::configurations::Configurations;

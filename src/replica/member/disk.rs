@@ -15,7 +15,7 @@ pub(crate) struct Disk {
     epochs: Epochs,
     /// In request order, each with the `role_number` at its request.
     pending: VecDeque<(Work, u64)>,
-    /// Increases with each election won or lost, so that completions of one role do not reach the next.
+    /// Increases with each election won or lost, so that a new role never receives the completions of an earlier one.
     role_number: u64,
     /// The log core keeps the log after this zxid for learners.
     log_kept: Option<Zxid>,
@@ -31,7 +31,7 @@ enum Work {
 /// Which role asked for an operation that has completed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
-    /// No election has ended since the request. If the member leads or follows, that role asked.
+    /// No election has ended since the request. If the member leads or follows, its current role made the request.
     LatestRole,
     EarlierRole,
 }

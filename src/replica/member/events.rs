@@ -1,4 +1,4 @@
-//! Passes the events of the storage and of other servers to the role that they concern.
+//! Dispatches events from the storage and from other servers to the current role.
 
 use super::context::{Context, Step, StepDown};
 use super::disk::Requester;

@@ -14,15 +14,15 @@ use std::time::Duration;
 use super::options::MemberOptions;
 use crate::time::Instant;
 
-/// Ticks with a full disk before a leader first steps down. Each further time, the wait grows by the factor, up to the
-/// maximum.
+/// Ticks with a full disk before a leader first steps down. After each step down, the wait grows by the factor below,
+/// up to the maximum.
 const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// Ticks that a member first sits out an election: enough for the others to finish, and a short delay if they need its
-/// vote. The time doubles until the member serves again, up to twice `initLimit`. That is how long a leader elected
-/// with its vote would wait for it.
+/// Ticks for which a member initially sits out an election. This is long enough for the others to finish, but only a
+/// short delay if they need its vote. The time doubles with each abstention until the member serves again. The cap is
+/// twice `initLimit`, which is how long a leader elected with this member's vote would wait for the member.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out, as a multiple of `finalizeWait`. With short ticks the election would otherwise still be
 /// running, and a returning member with the highest id would win (seed 1019931 of the simulator).
@@ -63,7 +63,7 @@ impl FullDisk {
         }
     }
 
-    /// Whether the disk has been full for so long that a server that leads since `leads_since` should step down.
+    /// Whether the disk has been full long enough for the leader to step down. `leads_since` is the start of its term.
     pub(super) fn is_step_down_due(&self, now: Instant, leads_since: Instant, options: &MemberOptions) -> bool {
         let ticks = PATIENCE_TICKS.saturating_mul(PATIENCE_FACTOR.saturating_pow(self.step_downs));
         let patience = options.ticks(ticks.min(PATIENCE_TICKS_MAX));

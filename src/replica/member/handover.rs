@@ -54,7 +54,7 @@ impl Handover {
     /// Records whether this member has voted for the winner of an election.
     pub(super) fn note_outcome(&mut self, outcome: &Outcome, my_id: ServerId) {
         let has_voted = outcome.supporters.contains(&my_id) && outcome.reported_epoch == Epoch(0);
-        // A learner that reconnects for the leader's whole state has not voted again.
+        // A learner that reconnects to request a snapshot has not voted again, so its earlier vote stands.
         let has_returned = outcome.supporters.is_empty() && self.has_voted_for(outcome.leader);
         self.voted_for = (has_voted || has_returned).then_some(outcome.leader);
     }

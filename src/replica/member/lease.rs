@@ -1,4 +1,4 @@
-//! The lease: until when shards may answer clients without asking the replica.
+//! The lease: the deadline until which shards may answer clients without asking the replica.
 //!
 //! Every member has a lease, which its leader or its quorum renews with each ping. A member that was suspended (SIGSTOP, a migrated virtual
 //! machine) or partitioned may have been replaced, and its clients' sessions may have expired. Each shard checks the lease by its own
@@ -20,11 +20,12 @@ pub(crate) struct Lease {
     gap_start: Option<Instant>,
 }
 
-/// More than a tick without a lease. A shorter gap expires no session, because a waiting connection counts as active.
+/// A period of more than a tick without a lease. A shorter gap cannot expire a session, because a waiting connection
+/// counts as active.
 pub(super) enum Gap {
     None,
     Open,
-    /// The lease is back after this time.
+    /// The lease was renewed after a gap of this length.
     Closed(Duration),
 }
 
@@ -37,8 +38,8 @@ impl Lease {
         self.until
     }
 
-    /// Takes the lease that the role has confirmed, at the end of a turn. It is not extended while a reconfiguration
-    /// holds back committed transactions (`is_held_back`), because they may end sessions.
+    /// Stores the lease that the role has confirmed, at the end of a turn. The lease is not extended while a
+    /// reconfiguration holds back committed transactions (`is_held_back`), because they may end sessions.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
         if confirmed <= self.until || !is_held_back() {
@@ -73,8 +74,8 @@ impl Lease {
         }
     }
 
-    /// Takes the time of an event, and returns whether this process was suspended before it. A member has several
-    /// events per tick, so half a tick without one is a suspension.
+    /// Records the time of an event, and returns whether this process was suspended before it. A member has several
+    /// events per tick, so half a tick without an event means a suspension.
     pub(super) fn note_event(&mut self, now: Instant, options: &MemberOptions) -> bool {
         now.since(std::mem::replace(&mut self.last_event, now)).as_millis() > u128::from(options.tick_ms / 2)
     }

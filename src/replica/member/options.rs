@@ -29,7 +29,7 @@ pub struct EnsembleOptions {
     pub notification_min_ms: u64,
     /// `fastleader.maxNotificationInterval`, milliseconds.
     pub notification_max_ms: u64,
-    /// How long a server that sees a quorum for its vote waits for a better one, milliseconds (`finalizeWait`).
+    /// How long a server whose vote has a quorum waits for a better vote, in milliseconds (`finalizeWait`).
     pub finalize_wait_ms: u64,
     /// `leader.maxTimeToWaitForEpoch`, milliseconds; `None`: no limit of its own.
     pub epoch_wait_max_ms: Option<u64>,

@@ -1,4 +1,4 @@
-//! What leaders and learners share in a reconfiguration, and the configuration in `/zookeeper/config`.
+//! Reconfiguration code shared by leaders and learners, and the upkeep of `/zookeeper/config`.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 /// Answers the client that asked for a reconfiguration. Call it when this server and a quorum of the new configuration
 /// have saved it: from then on this quorum can start without the removed members.
 ///
-/// Returns the planned step down (`leaves`) only if there was no such client. Otherwise it follows in a later turn,
-/// because stepping down closes all connections before the answer is sent.
+/// Returns the planned step down (`leaves`) only if no client was waiting. Otherwise the step down happens in a later
+/// turn, because it would close all connections before the response is sent.
 pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
     let is_answered = cx.core.release_configuration();
     cx.publish_ready();
@@ -58,10 +58,10 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     }
 }
 
-/// The configuration in `/zookeeper/config`, if it is newer than this server's files (lost, replaced or not writable).
-/// It counts as proposed, because the log does not show whether it was committed. It is ignored if the data comes from
-/// other machines, because this server must not connect to them. Data that the leader has just sent is exempt from this
-/// check.
+/// The configuration in `/zookeeper/config`, if it is newer than this server's files (which may be lost, replaced or
+/// not writable). It counts as proposed, because the log does not show whether it was committed. It is ignored if the
+/// data was copied from other machines, because this server must not connect to them. Data that the leader has just
+/// sent is exempt from this check.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

@@ -9,7 +9,7 @@ use crate::time::Instant;
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 
-/// Whether a leader was refused and none has been followed since. `wait` is the length of the last backoff.
+/// Whether this member has refused a leader and has not followed one since. `wait` is the length of the last backoff.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Refusal {
     #[default]

@@ -1,4 +1,4 @@
-//! Replaces the state in memory, with the leader's snapshot or with what a truncated log contains.
+//! Replaces the in-memory state with the leader's snapshot, or with the state reloaded from a truncated log.
 
 use std::hash::BuildHasher;
 
@@ -35,8 +35,9 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
     }
 }
 
-/// Returns the version to save. It keeps the configuration written by the last reconfiguration, even if that is not
-/// active yet. If this server cannot save its configuration files, it finds the configuration there on restart.
+/// Returns the version to save. That version keeps the configuration written by the last reconfiguration, even if it is
+/// not active yet. If this server cannot save its configuration files, it recovers the configuration from the saved
+/// version on restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

@@ -1,4 +1,4 @@
-//! A member's roles, and which may follow which.
+//! A member's roles, and the allowed transitions between them.
 
 use super::following::Following;
 use super::leading::Leading;

@@ -27,8 +27,8 @@ use crate::storage::epochs::Epochs;
 use crate::time::Instant;
 use crate::zab::{History, LearnerStatus};
 
-/// Maximum batches in flight. Further writes collect in the next, larger batch. A standalone server has only one, but
-/// reaching a quorum takes longer than a disk sync.
+/// Maximum batches in flight. Further writes collect in the next, larger batch. A standalone server has only one batch
+/// in flight. A leader needs more, because reaching a quorum takes longer than a disk sync.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 /// What an ensemble member has in addition to the [`Core`].
@@ -104,7 +104,7 @@ impl Member {
         (&mut self.role, cx)
     }
 
-    /// Lets the role do some work, and steps down if it asks for that.
+    /// Runs `work` on the current role, and steps down if `work` requests it.
     fn run(&mut self, core: &mut Core, work: impl FnOnce(&mut Role, &mut Context<'_>) -> Step) {
         let (role, mut cx) = self.split(core);
         if let Err(step_down) = work(role, &mut cx) {
@@ -112,7 +112,7 @@ impl Member {
         }
     }
 
-    /// Takes the time of an event. After a suspension, the messages that arrive now may be old.
+    /// Records the time of an event. After a suspension, the messages that arrive now may be old.
     pub(crate) fn note_time(&mut self, now: Instant) {
         if self.lease.note_event(now, &self.options) {
             match &mut self.role {
@@ -248,7 +248,7 @@ impl Member {
     }
 }
 
-/// Queries. [`Replica`](crate::replica::Replica) documents those that it passes on.
+/// Queries. Those that [`Replica`](crate::replica::Replica) exposes are documented there.
 impl Member {
     pub(super) fn leading(&self) -> Option<&Leading> {
         if let Role::Leading(leading) = &self.role { Some(leading) } else { None }

@@ -39,23 +39,23 @@ const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1
 struct World {
     now: Duration,
     servers: BTreeMap<i64, Replica>,
-    /// By learner: its dial, the leader, and the link there.
+    /// By learner: its dial id, its leader, and the leader's link id for it.
     links: BTreeMap<i64, (DialId, i64, LinkId)>,
     next_link: u32,
-    /// Servers that are there.
+    /// The servers that are up and reachable.
     up: BTreeSet<i64>,
-    /// The paused servers among them. Their events are queued.
+    /// The servers in `up` that are paused. Their events are queued.
     paused: BTreeSet<i64>,
     /// By server: the bytes given to its log, and the space granted.
     logs: BTreeMap<i64, (u64, u64)>,
-    /// Tried again until the leader listens.
+    /// Pending connection attempts. Each is retried until its leader listens.
     dialling: BTreeMap<i64, (DialId, i64)>,
     listening: BTreeSet<i64>,
-    /// Learners on whom leaders hang up at once, and how often they have done so.
+    /// Learners that every leader disconnects at once, with the number of disconnects so far.
     refused: BTreeMap<i64, u32>,
     events: VecDeque<(i64, Event)>,
     told: BTreeMap<i64, Vec<ToShard>>,
-    /// No log reaches back to the truncation point.
+    /// Whether truncations fail because no log reaches back to the truncation point.
     logs_begin_late: bool,
     /// By server: the last standing that its shards received.
     stood: BTreeMap<i64, Standing>,
@@ -63,11 +63,12 @@ struct World {
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
     /// The withheld reports of a snapshot installation, if the test makes it slow.
     installing: Option<Vec<Event>>,
-    /// Learners take their leader for one of Apache's, which accepts no signs of life and does not wait for an installation.
+    /// Whether learners see their leader as an Apache server, which accepts no keepalives and does not wait for a
+    /// snapshot installation.
     has_apache_leader: bool,
     /// Learners that do not announce support for session password keys.
     without_keys: BTreeSet<i64>,
-    /// The leader takes its learners for Apache's.
+    /// Whether the leader sees its learners as Apache servers.
     has_apache_learners: bool,
     /// Servers that cannot save configurations.
     unsavable: BTreeSet<i64>,
@@ -80,7 +81,7 @@ fn replica(id: i64, membership: &Arc<Membership>, options: pipeline::Options, no
     replica_with(id, membership, options, now, Tree::new(tree))
 }
 
-/// A server that has this state, and no epochs.
+/// Creates a server with this state and no saved epochs.
 fn replica_with(id: i64, membership: &Arc<Membership>, options: pipeline::Options, now: Now, tree: Tree) -> Replica {
     replica_from(id, membership, options, now, (tree, Epochs::default()))
 }
@@ -101,7 +102,7 @@ fn replica_from(
         snapshot_bytes_max: 0,
         container_check_interval_ms: 60_000,
         containers_per_minute_max: 10_000,
-        // Another for one that is started later.
+        // A server that starts later gets a different seed.
         seed: 1 + now.instant.0,
     };
     let ensemble = EnsembleOptions {
@@ -149,7 +150,7 @@ fn held(replica: &Replica) -> (usize, u64) {
     if let Role::Following(following) = member(replica).role() { following.held() } else { (0, 0) }
 }
 
-/// A client's wish for a znode, and its body.
+/// Builds a create request. Returns its body and its shard item.
 fn creation(session: SessionId, xid: i32, path: &str, data: &[u8]) -> (Vec<u8>, ShardItem) {
     let mut body = Vec::new();
     let create = CreateRequest { path: path.into(), data: Some(data), acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
@@ -163,7 +164,7 @@ impl World {
         Self::with("participant", pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() })
     }
 
-    /// Server 1 in this role, and epochs of so many transactions at most.
+    /// Creates an ensemble in which server 1 has this role, and an epoch has at most `epoch_txns_max` transactions.
     fn with_epochs_of(role: &str, epoch_txns_max: u32) -> Self {
         Self::with(role, pipeline::Options { epoch_txns_max, ..pipeline::Options::default() })
     }
@@ -206,7 +207,7 @@ impl World {
         Now { instant: Instant::default() + self.now, wall: WallTime(1_700_000_000_000) }
     }
 
-    /// Lets so many milliseconds pass.
+    /// Runs the ensemble for `ms` milliseconds.
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / 50 {
             self.now += Duration::from_millis(50);
@@ -246,7 +247,7 @@ impl World {
         }
     }
 
-    /// The log of a server has room for so much in all.
+    /// Grants a server's log a total of `admit_through` bytes.
     fn room(&mut self, id: i64, admit_through: u64, full: bool) {
         self.logs.get_mut(&id).unwrap().1 = admit_through;
         self.events.push_back((id, Event::room(admit_through, full)));
@@ -280,7 +281,7 @@ impl World {
                     }
                 }
                 Action::Dial(dial, leader) => drop(self.dialling.insert(id, (dial, leader.0))),
-                // It was hung up on meanwhile.
+                // The leader has closed the connection in the meantime.
                 Action::ToLeader(..) if self.refused.contains_key(&id) || !self.links.contains_key(&id) => {}
                 Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes),
                 Action::ToLink(link, bytes) => self.send_to_link(link, bytes),
@@ -356,14 +357,14 @@ impl World {
         }
         if self.has_apache_learners && bytes.starts_with(&crate::wire::quorum::PacketType::FOLLOWERINFO.0.to_be_bytes())
         {
-            // Type, zxid, length, and 20 bytes that both have.
+            // Keep the type, zxid, length, and the 20 payload bytes that Apache also sends.
             let len = i32::from_be_bytes(*bytes[12..].first_chunk().expect("a length")) as usize;
             bytes.drain(36..16 + len);
             bytes[12..16].copy_from_slice(&20_i32.to_be_bytes());
         }
         let (_, leader, link) = self.links[&id];
         assert_eq!(self.links[&id].0, dial);
-        // Torn, as on a real link.
+        // Split the bytes, as a real connection may.
         let (head, tail) = bytes.split_at(bytes.len() / 2);
         self.events.push_back((leader, Event::LinkBytes(link, head.to_vec())));
         self.events.push_back((leader, Event::LinkBytes(link, tail.to_vec())));
@@ -374,7 +375,7 @@ impl World {
         if let Some(mark) = mark.filter(|_| self.has_apache_leader) {
             bytes[mark..mark + 4].fill(0);
         }
-        // One whose other end has hung up while this server was away takes nothing.
+        // Drop the bytes if the learner closed the link while this server was down.
         let Some((learner, (dial, ..))) = self.links.iter().find(|(_, (.., other))| *other == link) else {
             return;
         };
@@ -387,7 +388,7 @@ impl World {
         self.servers.values().map(Replica::standing).collect()
     }
 
-    /// What a client of this server asks for, and all the answers it gets.
+    /// Sends a client request to this server, and returns all responses.
     fn ask(&mut self, id: i64, item: ShardItem, bodies: Vec<u8>) -> Vec<(ReplyKind, Vec<u8>)> {
         self.told.clear();
         let now = self.now();
@@ -397,7 +398,7 @@ impl World {
         self.answers(id)
     }
 
-    /// What its shard was told since the last time.
+    /// Takes the responses that this server's shard has received since the last call.
     fn answers(&mut self, id: i64) -> Vec<(ReplyKind, Vec<u8>)> {
         let mut replies = Vec::new();
         for message in self.told.remove(&id).unwrap_or_default() {
@@ -422,7 +423,7 @@ impl World {
         }
     }
 
-    /// Server 3, which leads, does this alone, and is gone; the others elect 2.
+    /// The leader, server 3, processes this request while isolated and then goes down. The others elect server 2.
     fn leave_behind(&mut self, bodies: Vec<u8>, item: ShardItem) {
         self.up = BTreeSet::from([3]);
         let now = self.now();
@@ -532,8 +533,8 @@ fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_a
     world.create(1, session, 1, "/a");
 }
 
-/// A follower's log and an observer's grow like the leader's: without snapshots nothing of them could ever be purged, and a
-/// restart would take ever longer.
+/// The logs of followers and observers grow like the leader's. Without snapshots they could never be purged, and
+/// restarts would take longer and longer.
 #[test]
 fn every_member_writes_snapshots_whoever_leads() {
     let mut world = World::new();
@@ -595,7 +596,7 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
         // The log accepts records, but no longer reports them as durable.
         let given = world.logs[&id].0;
         world.logs.get_mut(&id).unwrap().1 = given;
-        // Not for so long that the leader gives it up.
+        // Keep this short, or the leader would drop the lagging server.
         for number in 1..=42 {
             world.create(3, session, number, &format!("/{number}"));
         }
@@ -634,7 +635,7 @@ fn a_sync_waits_until_a_quorum_says_that_this_server_still_leads() {
     assert_eq!(world.answers(3).len(), 1);
 }
 
-/// ZOOKEEPER-1277: the end of an epoch may come in the middle of anything that takes several transactions at once.
+/// ZOOKEEPER-1277: an epoch can run out in the middle of any operation that creates several transactions at once.
 #[test]
 fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_term_and_nothing_else() {
     for left in 0..3 {
@@ -730,8 +731,9 @@ fn what_comes_in_one_turn_goes_to_the_log_in_pieces() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// After installing a snapshot, a member receives all writes of that time at once. They may exceed the granted log
-/// space. The member once mistook that for a full disk, and requested snapshots for as long as the load lasted.
+/// After installing a snapshot, a member receives all writes made during the installation at once. They may exceed the
+/// granted log space. The member once mistook that for a full disk, and requested snapshots for as long as the load
+/// lasted.
 #[test]
 fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -744,7 +746,7 @@ fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
             let (bodies, item) = creation(session, number, &format!("/{number}"), &data);
             let now = world.now();
             world.servers.get_mut(&3).unwrap().handle(now, Event::Shard(ShardBatch { bodies, items: vec![item] }));
-            // Not for longer in all than the leader waits for a member.
+            // The total time must stay below the leader's timeout for a member.
             world.run(50);
         }
     };
@@ -891,9 +893,9 @@ fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// A log that does not reach back to the truncation point must be replaced by a snapshot. Its server must not keep
-/// requesting that from other leaders. Without its true history, the only remaining server would never have a quorum
-/// (seed 452268).
+/// A log that does not reach back to the truncation point must be replaced by a snapshot. The server hides its history
+/// to request the snapshot, but must not keep hiding it from later leaders. Otherwise the only other remaining server
+/// would never have a quorum (seed 452268).
 #[test]
 fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
     let mut world = World::new();
@@ -908,7 +910,8 @@ fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// The same where the leader has nothing at all: to hide a history must not look like having none.
+/// Like the previous test, but the leader has no data. It must distinguish a learner that hides its history from one
+/// that has none.
 #[test]
 fn a_log_that_cannot_be_cut_is_replaced_by_the_state_of_a_leader_that_has_none() {
     let mut world = World::new();
@@ -951,8 +954,8 @@ fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
 }
 
-/// Any peer on the quorum port can announce a packet of the maximum length. Only received bytes may use memory, and
-/// only a few of them.
+/// Any peer on the quorum port can announce a packet of the maximum length. The leader must allocate memory only for
+/// bytes that it has received, and must limit those.
 #[test]
 fn a_stranger_at_the_quorum_port_holds_little_memory() {
     let mut world = World::new();
@@ -996,7 +999,7 @@ fn a_learner_on_whom_its_leader_hangs_up_does_not_come_again_all_the_time() {
     world.run(30_000);
     assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
     let often = world.refused[&1];
-    // About once a second, and more often at first; without a pause it is each time that the world turns, 600 times.
+    // Expect about one attempt per second, more at first. Without backoff there would be 600, one per step.
     assert!((25..=60).contains(&often), "{often} times");
     world.refused.clear();
     world.run(2_000);

@@ -39,7 +39,7 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
     cx.handover.note_outcome(outcome, cx.options.my_id);
-    // A member without a vote must not help a leader to win its epoch either.
+    // A member without a vote must not count towards establishing a leader's epoch either.
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {

@@ -1,8 +1,9 @@
 //! Session expiry, and sessions whose end takes several transactions.
 //!
-//! One turn deletes at most as many ephemerals as one transaction may delete. The next turn starts when these transactions are published, so
-//! other requests run in between and the shards do not lag far behind. A session with more ephemerals waits in a queue for its next turn, so
-//! that it does not delay the others. Close requests of smaller sessions share a budget of the same size, and join the queue beyond it.
+//! One turn deletes no more ephemerals than a single transaction may delete. The next turn starts when this turn's
+//! transactions are published, so other requests run in between and the shards do not lag far behind. A session with
+//! more ephemerals waits in a queue for its next turn, so that it does not delay the others. Close requests of smaller
+//! sessions share a budget of the same size, and are queued once the budget is used up.
 
 use super::endings::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};

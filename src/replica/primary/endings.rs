@@ -25,7 +25,7 @@ pub(crate) struct Endings {
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
     /// The last transaction created to close a session.
     last: Zxid,
-    /// Ephemerals that close requests have deleted without waiting in line, in transactions after `spent_after`.
+    /// Ephemerals deleted by close requests that bypassed the queue, in transactions after `spent_after`.
     spent: usize,
     spent_after: Zxid,
     /// Sessions that had timed out at this instant expire, unless they are touched before their turn.
@@ -49,13 +49,13 @@ impl Endings {
     }
 
     /// Whether no close request is pending and no session is partly closed. An earlier release of this server would
-    /// keep such a session alive.
+    /// keep a partly closed session alive.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
 
-    /// Takes `ephemerals` from the `budget` of closes that skip the line. Returns false if too little is left. The
-    /// budget is renewed when its first close is published. `last` is the newest transaction.
+    /// Charges `ephemerals` to the `budget` for closes that bypass the queue. Returns false if too little is left. The
+    /// budget is renewed when the first close charged to it is published. `last` is the newest transaction.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
         if self.spent == 0 || published > self.spent_after {
             (self.spent, self.spent_after) = (ephemerals, last);

@@ -1,6 +1,6 @@
 //! The work of a *primary*, the server that creates transactions: a standalone server or a leader.
 //!
-//! The functions here are the same for both. [`Primary`] lists what differs.
+//! The functions here serve both. The [`Primary`] trait holds the differences.
 
 mod ending;
 mod endings;
@@ -47,7 +47,7 @@ pub(crate) trait Primary {
     /// A session is resumed on a local connection. The response is not queued yet.
     fn on_resumed(&mut self, _core: &mut Core, _session: SessionId, _at: ConnectionId, _previous: Option<Owner>) {}
 
-    /// A session has ended, or has taken a step towards its end.
+    /// A session was closed, or one step of its close was performed.
     fn on_ending(&mut self, _core: &mut Core, _session: SessionId) {}
 }
 

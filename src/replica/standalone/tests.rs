@@ -105,7 +105,8 @@ fn a_session_that_is_heard_lives_while_writes_wait_for_the_log() {
     assert!(!replica.core().pipeline().sessions().is_live(session), "nobody heard of it any more");
 }
 
-/// Whatever has kept a connection open whose session is over: its client believes that it has its locks.
+/// A connection whose session has ended must be closed, no matter why it stayed open. Its client believes that it still
+/// holds its locks.
 #[test]
 fn a_connection_without_its_session_is_closed_when_its_client_is_heard() {
     let mut replica = replica();
@@ -149,8 +150,8 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
         Some(_) => panic!("something else is to be done"),
         None => panic!("nothing is to be done"),
     };
-    // The first leaves at once; the second, handed over a second before the replica took it, waits until the first is durable, and then for
-    // a moment for the first one's client.
+    // The first write is launched at once. The second is handed over a second before the replica takes it. It waits
+    // until the first is durable, and then briefly for the first write's client to write again.
     replica.handle(at(10), write(1, at(10).instant));
     replica.settle(at(10));
     let first = append(&mut replica);
@@ -176,7 +177,7 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
         let tally = *histogram.expect("recorded").tally();
         (tally.count, tally.sum / 1_000_000, tally.max() / 1_000_000)
     };
-    // The session's beginning was handed over and durable at once.
+    // The session's creation counts too, with zero latency.
     assert_eq!(tally(report.stages.get(Stage::Queue)), (3, 5, 5));
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (3, 5 + 6, 6));
     assert!(report.stages.get(Stage::Quorum).is_none() && report.milestones.get(Milestone::Committed).is_none());
@@ -195,7 +196,7 @@ struct Log {
 }
 
 impl Log {
-    /// Runs the replica with this log; the answers of writes by their error codes.
+    /// Runs the replica with this log. Returns the error codes of the responses to writes.
     fn run(&mut self, replica: &mut Replica, now: Now) -> Vec<i32> {
         let mut errors = Vec::new();
         replica.settle(now);
@@ -246,13 +247,13 @@ fn create(path: &str, data: &[u8], acl: AclList<'_>, flags: i32) -> Vec<u8> {
     body
 }
 
-/// A server with a session that has so many ephemerals with long names.
+/// Creates a server with one session that owns `count` ephemerals with long names.
 fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
     log.room(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
-    // What the session took is not counted here.
+    // Skip the log space that opening the session used.
     log.given = replica.core().room().given();
     for number in 0..count {
         let path = format!("/{}-{number:06}", "e".repeat(200));
@@ -277,7 +278,7 @@ fn the_end_of_a_session_with_many_ephemerals_waits_for_room_for_all_of_it() {
     assert_eq!(replica.published_version().ephemerals(session).count(), 0);
 }
 
-/// So is an expired one.
+/// The same space check applies to expired sessions.
 #[test]
 fn expired_sessions_end_as_far_as_there_is_room_and_the_others_when_there_is_more() {
     let (mut replica, mut log, session) = with_ephemerals(1000);
@@ -301,7 +302,8 @@ fn expired_sessions_end_as_far_as_there_is_room_and_the_others_when_there_is_mor
     assert_eq!(live(&replica), 0);
 }
 
-/// A list that names `auth` grows with what the client has proved.
+/// An ACL with `auth` entries expands to the client's authenticated identities, so its record is longer than the
+/// request.
 #[test]
 fn a_list_that_grows_is_given_room_for_all_of_it() {
     let mut replica = replica();
@@ -317,7 +319,7 @@ fn a_list_that_grows_is_given_room_for_all_of_it() {
     assert_eq!(errors, [ErrorCode::SYSTEM_ERROR.0]);
 }
 
-/// What the log grants is used to the last block, and never beyond.
+/// The replica uses the granted log space up to the last block, and never exceeds it.
 #[test]
 fn writes_of_any_length_are_never_given_to_a_log_without_room_for_them() {
     let mut random = 1_u64;

@@ -61,7 +61,7 @@ impl Durability {
 /// Why a data folder cannot be used.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// No io_uring.
+    /// io_uring is not available.
     #[error(transparent)]
     Uring(#[from] UringError),
     /// Another server has locked the folder.
@@ -69,7 +69,7 @@ pub enum OpenError {
     Locked {
         /// The folder.
         folder: PathBuf,
-        /// "process 4711", as far as known.
+        /// The lock's owner, if known, for example "process 4711".
         owner: String,
     },
     /// The folder cannot be created, read or written.
@@ -89,9 +89,9 @@ pub enum OpenError {
     Misplaced {
         /// The misplaced files.
         files: Vec<String>,
-        /// Where they are.
+        /// The folder that contains the files.
         folder: PathBuf,
-        /// Where they belong.
+        /// The folder that the files belong in.
         target: PathBuf,
     },
     /// The test block was corrupted when read back.
@@ -118,8 +118,8 @@ pub(super) struct LockedFolder {
 }
 
 impl LockedFolder {
-    /// Creates the folder if it is missing, and locks it. It starts as changed, because renames by the previous process
-    /// may not be durable.
+    /// Creates the folder if it is missing, and locks it. The folder is initially marked as changed, because renames by
+    /// the previous process may not be durable.
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
@@ -214,7 +214,7 @@ pub(super) fn write_in_place(file: &File) {
 
 /// Bytes available to unprivileged users on the folder's file system; `u64::MAX` if unknown.
 pub(super) fn free_bytes(folder: &File) -> u64 {
-    // SAFETY: plain numbers, for which zero is a value; the call writes at most their size, and the descriptor is open.
+    // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.
     unsafe {
         let mut found: libc::statvfs = std::mem::zeroed();
         if libc::fstatvfs(folder.as_raw_fd(), &raw mut found) != 0 {

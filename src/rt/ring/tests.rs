@@ -6,7 +6,7 @@ use super::*;
 use crate::rt::inbox;
 
 fn folder() -> tempfile::TempDir {
-    // Beside the build, not in /tmp: that may be a tmpfs, and this is about O_DIRECT.
+    // Avoid /tmp, which may be a tmpfs: these tests need O_DIRECT.
     tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR").to_owned() + "/target").expect("a scratch folder")
 }
 
@@ -57,7 +57,7 @@ fn write_and_read_back(ring: &mut Ring) {
     assert!(done[0].token == 99 && done[0].block.is_none() && done[0].result.is_ok());
     ring.sync_directory().expect("synced");
 
-    // Any alignment, across blocks, and over the end.
+    // Reads may be unaligned, span blocks, and extend past the end of the file.
     let mut bytes = vec![0; 4097];
     assert_eq!(ring.read(file, 4095, &mut bytes).expect("read"), 4097);
     assert_eq!((bytes[0], bytes[1], bytes[4096]), (1, 2, 2));
@@ -130,11 +130,11 @@ fn snapshots_stand_in_their_own_folder_if_they_have_one() {
         assert_eq!(data.path().join(name).exists(), is_beside, "{name}");
         assert_eq!(log.path().join(name).exists(), !is_beside, "{name}");
     }
-    // Both are locked.
+    // Opening the ring locks both folders.
     let both = Ring::open(log.path(), &options).expect("opens");
     assert!(matches!(Ring::open(data.path(), &Options::default()), Err(OpenError::Locked { .. })));
     drop(both);
-    // One folder by two names is one.
+    // Two paths to the same folder count as one folder.
     let twice = Options { snapshot_folder: Some(log.path().join(".")), ..Options::default() };
     assert_eq!(Ring::open(log.path(), &twice).expect("opens").folders.len(), 1);
     // Files that the operator left in the wrong folder are not ignored.
@@ -144,7 +144,7 @@ fn snapshots_stand_in_their_own_folder_if_they_have_one() {
     assert!(error.contains("snapshot.0000000000000005") && error.contains("dataDir"), "{error}");
 }
 
-/// A member that forgets its promise may give it to another leader of the same epoch.
+/// A member that loses its accepted epoch could accept a second leader for the same epoch.
 #[test]
 fn a_folder_that_becomes_the_logs_alone_must_not_keep_what_was_promised() {
     for name in ["epochs.1", "epochs.2", "acceptedEpoch", "snapshot.0000000000000005.install"] {
@@ -191,7 +191,7 @@ fn files_go_and_names_are_synced_in_the_background_in_both_folders() {
     }
     assert!(ring.list().expect("listed").is_empty());
     assert_eq!(ring.folders.iter().map(|folder| folder.is_changed).collect::<Vec<_>>(), [true; 2]);
-    // Dropped with one under way, it waits for that.
+    // Dropping the ring waits for this in-flight operation.
     ring.submit_names(NameOperation::Sync, 8).expect("submitted");
 }
 
@@ -263,7 +263,7 @@ fn the_doorbell_ends_a_wait_for_a_message() {
     feeder.join().expect("sent");
 }
 
-/// Rings once the ring's owner sleeps.
+/// Signals the doorbell once the ring's owner is asleep.
 fn ring_when_asleep(ring: &Ring) -> thread::JoinHandle<()> {
     let bell = ring.doorbell();
     thread::spawn(move || {
@@ -322,7 +322,7 @@ fn a_write_that_fails_names_file_and_offset() {
     let folder = folder();
     let mut ring = open(folder.path());
     let file = ring.create("log", 4096).expect("created");
-    // Over the largest offset that a file may have.
+    // This write extends past the maximum file offset.
     let offset = i64::MAX as u64 & !0xFFF;
     ring.submit(file, Operation::Write { offset, block: block(1, 4096), durable: true }, 5).expect("submitted");
     let done = wait_for(&mut ring, 1);

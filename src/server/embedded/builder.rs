@@ -164,7 +164,7 @@ impl Builder<ZookeeperServer> {
     /// Creates and starts the server.
     ///
     /// # Errors
-    /// As `build` and [`ZookeeperServer::start`].
+    /// The errors of `build` and [`ZookeeperServer::start`].
     pub fn start(self) -> Result<ZookeeperServer, Error> {
         let server = self.build()?;
         server.start()?;
@@ -191,7 +191,7 @@ impl Builder<Ensemble> {
     /// Creates and starts the members, and waits until all of them accept clients.
     ///
     /// # Errors
-    /// As `build` and [`Ensemble::start`]. No member keeps running.
+    /// The errors of `build` and [`Ensemble::start`]. After an error, no member keeps running.
     pub fn start(self) -> Result<Ensemble, Error> {
         let ensemble = self.build()?;
         ensemble.start()?;

@@ -42,7 +42,7 @@ use crate::client::Client;
 /// A clone is another handle to the same servers. They shut down cleanly when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Ensemble {
-    /// At least one.
+    /// Never empty.
     members: Vec<ZookeeperServer>,
 }
 
@@ -55,8 +55,8 @@ impl Ensemble {
     /// Starts the members that are not running, and waits until all of them accept clients.
     ///
     /// # Errors
-    /// As [`ZookeeperServer::start`], or [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader). Members that have started
-    /// keep running.
+    /// The errors of [`ZookeeperServer::start`], or [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader). Members that
+    /// have started keep running.
     pub fn start(&self) -> Result<(), Error> {
         self.members.iter().try_for_each(ZookeeperServer::start)?;
         self.group().wait_until_serving()
@@ -107,7 +107,7 @@ impl Ensemble {
     /// Forces a leader election, and returns the new leader's index when all running members accept clients again.
     ///
     /// The old leader shuts down cleanly, and restarts as a follower after the election. If the other running members
-    /// are no majority, it restarts at once and may be elected again.
+    /// do not form a majority, the old leader restarts at once and may be elected again.
     ///
     /// # Errors
     /// [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader) if too few members are running, or an error of

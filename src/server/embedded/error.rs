@@ -105,7 +105,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    /// For `create`, a missing znode is the parent.
+    /// Adapts the error for `create`, where a missing znode means that the parent is missing.
     pub(super) fn of_create(self) -> Self {
         if matches!(self, Self::NoNode) { Self::NoParent } else { self }
     }

@@ -18,7 +18,7 @@ use crate::wire::stat::Stat;
 /// more operation in the transaction.
 const CREATE_VERSION_MAX: i32 = 1000;
 
-/// More than the bytes that one operation needs in a request besides its path and data.
+/// An upper bound on the bytes that one operation needs in a request, besides its path and data.
 const OPERATION_OVERHEAD_BYTES: usize = 64;
 
 /// A ZooKeeper server in this process: a standalone server, or a member of an [`Ensemble`](crate::Ensemble).
@@ -145,7 +145,7 @@ impl ZookeeperServer {
     pub fn set(&self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
         let (data, failed) = (data.as_ref(), |kind| Error::new("set", path, kind));
         if new_version == 0 {
-            // The expected version would be -1, which the protocol takes for any version.
+            // The expected version would be -1, which means "any version" in the protocol.
             return Err(failed(ErrorKind::BadVersion));
         }
         check_size(path, data, 1).map_err(failed)?;

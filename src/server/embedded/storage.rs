@@ -84,7 +84,7 @@ impl Storage {
     /// Returns the names of a znode's children, sorted.
     ///
     /// # Errors
-    /// As [`Storage::get`].
+    /// The same errors as [`Storage::get`].
     pub fn children(&self, path: &str) -> Result<Vec<String>, Error> {
         let names = self.tree.children(path).map_err(|error| Error::new("list", path, error))?;
         Ok(names.into_iter().map(str::to_owned).collect())

@@ -33,7 +33,7 @@ fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -
         server.create("/before", b"kept", 0).expect("made");
         server.stop();
         start_with(&server, hosting, &options);
-        // The one connection: slot 0, first use.
+        // This opens the only connection, which gets slot 0 in its first generation.
         server.get("/before").expect("there");
         let _cause = panic(&server.node().running().as_ref().expect("runs").server);
         let begin = clock::now();

@@ -10,7 +10,7 @@ use crate::time::Instant;
 
 #[derive(Default)]
 pub(super) struct LogMeter {
-    /// Batches that are not durable yet. The space that the log grants bounds their number.
+    /// Batches that are not durable yet. Their number is bounded by the space that the log grants.
     pending: VecDeque<Pending>,
     pending_records: u64,
 }

@@ -76,7 +76,7 @@ impl Meters {
         }
     }
 
-    /// Attributes the time of the turn from `woken` to `now` to its transactions.
+    /// Divides the turn's duration, from `woken` to `now`, among the turn's transactions.
     pub(super) fn end_turn(&mut self, replica: &Replica, peers: Option<&Peers>, woken: Instant, now: Instant) {
         let (turn, done, figures) = (std::mem::take(&mut self.turn), replica.work_done(), &mut self.figures);
         let before = std::mem::replace(&mut self.before, done);

@@ -13,7 +13,7 @@ use crate::rt::listener::Listener;
 use crate::rt::resolver::{self, Resolver};
 use crate::rt::socket::Stream;
 
-/// Connects to the first address of `host` that answers, within `limit`, look-up included.
+/// Connects to the first address of `host` that responds. `limit` includes the time for name resolution.
 pub(super) async fn connect(resolver: &Resolver, host: &HostPort, limit: Duration) -> io::Result<Stream> {
     let begun = clock::now();
     let addresses = match timeout(limit, resolver.resolve(&host.host, host.port)).await {
@@ -35,7 +35,7 @@ pub(super) async fn connect(resolver: &Resolver, host: &HostPort, limit: Duratio
     Err(last)
 }
 
-/// The addresses that the configuration names for a member, as far as each can be looked up within `limit`.
+/// Resolves the configured addresses of a member. Omits those that cannot be resolved within `limit`.
 pub(super) async fn all_of(resolver: &Resolver, member: Option<&Member>, limit: Duration) -> Vec<IpAddr> {
     let mut found = Vec::new();
     for PeerAddress { quorum, .. } in member.iter().flat_map(|member| &member.addresses) {

@@ -7,8 +7,8 @@
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;
 
-/// Most bytes that may be queued for all servers that no configuration names. The leader's history in memory is as long by default, so a server
-/// that is closed for this can usually continue with a DIFF.
+/// Maximum bytes queued for all servers outside the configuration together. By default the leader's in-memory history
+/// has the same size, so a server that is disconnected at this limit can usually resume with a DIFF.
 pub(super) const STRANGERS_BYTES_MAX: usize = 64 << 20;
 
 /// The size of one learner's send queue.
@@ -18,8 +18,8 @@ pub(super) struct Queue {
     pub(super) bytes: usize,
 }
 
-/// The links to close so that each rank keeps to its budget: those with the longest queues. Voters are never closed because of others;
-/// each has a limit of its own.
+/// Returns the links to close so that each rank stays within its budget, choosing the longest queues. A voter is never
+/// disconnected because of other learners: each voter has its own limit.
 pub(super) fn excess(mut queues: Vec<Queue>, strangers_max: usize, observers_max: usize) -> Vec<LinkId> {
     queues.sort_unstable_by_key(|queue| std::cmp::Reverse(queue.bytes));
     let mut excess = Vec::new();
@@ -42,7 +42,8 @@ mod tests {
     use super::*;
     use LearnerRank::{Observer, Stranger, Voter};
 
-    /// Links 1, 2, 3 ... with these queues; strangers may have 100 bytes, observers 1000.
+    /// Returns the links that are closed, given these queues for links 1, 2, 3 and so on. The budget is 100 bytes for
+    /// unknown servers and 1000 for observers.
     fn closed(queues: &[(LearnerRank, usize)]) -> Vec<u32> {
         let queue = |(index, &(rank, bytes))| Queue { link: LinkId(index as u32 + 1), rank, bytes };
         excess(queues.iter().enumerate().map(queue).collect(), 100, 1000).into_iter().map(|link| link.0).collect()

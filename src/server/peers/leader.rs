@@ -4,7 +4,7 @@
 //! ends. A new leader may need a moment to open its port, so a refused connection is retried. The first pauses are
 //! shorter than Apache's, because no clients are served meanwhile. The dial fails after five full-length pauses.
 //!
-//! A dial that was hung up or replaced produces no more events.
+//! A connection attempt (dial) that was canceled or replaced produces no more events.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -82,7 +82,7 @@ impl Leader {
         self.events.forget_dial(id);
     }
 
-    /// Sends with the next flush.
+    /// Queues bytes for the next flush.
     pub(super) fn send(&self, id: DialId, bytes: Vec<u8>) {
         let dial = self.dial.borrow();
         let Some((_, outbox)) = self.connection(&dial, id) else { return };

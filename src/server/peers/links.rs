@@ -30,7 +30,7 @@ use crate::server::learner_stream::Start;
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 128;
 
-/// Between two attempts to open the port, and after a failed accept.
+/// Delay between two attempts to open the port, and after a failed accept.
 const RETRY: Duration = Duration::from_millis(50);
 
 pub(super) struct Links {
@@ -272,7 +272,7 @@ impl Links {
         }
     }
 
-    /// Bounds the queues of closed links. A learner that keeps reconnecting leaves one behind each time.
+    /// Bounds the queues of closed links. A learner that keeps reconnecting leaves such a queue each time.
     fn limit_ending(&self, bytes_max: usize) {
         let mut ending = self.ending.borrow_mut();
         ending.retain(|outbox| outbox.queue_bytes() > 0);

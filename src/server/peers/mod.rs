@@ -52,10 +52,10 @@ use links::Links;
 use view::View;
 use votes::Votes;
 
-/// Between two attempts to open the election port.
+/// Delay between two attempts to open the election port.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// Timeout for resolving a member's addresses while a learner with its id waits.
+/// Timeout for resolving a member's addresses. A learner that claims the member's id waits for the result.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
 /// All connections to the other servers.
@@ -179,7 +179,7 @@ impl Peers {
         self.leader.flush();
     }
 
-    /// Closes learners without a vote if too much is queued for them after [`Peers::flush`].
+    /// Disconnects non-voting learners if too much is still queued for them after [`Peers::flush`].
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank) {
         self.links.limit_queues(rank, budget::STRANGERS_BYTES_MAX);
     }

@@ -17,10 +17,10 @@ use crate::rt::socket::Stream;
 use crate::server::learner_stream::{Piece, Start};
 use crate::time::Instant;
 
-/// Packets are put together up to this many bytes for one system call.
+/// Packets are joined into one system call up to this many bytes.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Packets up to this size are copied together; a larger one is a write of its own.
+/// Packets up to this size are copied into a common buffer. A larger packet is written separately.
 const JOIN_BYTES_MAX: usize = 64 << 10;
 
 /// Minimum time between two progress reports of a stream.
@@ -68,7 +68,7 @@ pub(in crate::server) struct SendQueue {
     pub(in crate::server) sent_bytes: u64,
 }
 
-/// The queue is too long.
+/// The queue has exceeded its limit.
 #[derive(Debug)]
 pub(super) struct Overflow;
 
@@ -94,7 +94,7 @@ impl Outbox {
         self.on_progress.replace(Some(Box::new(tell)));
     }
 
-    /// Sends with the next [`Outbox::flush`].
+    /// Queues bytes for the next [`Outbox::flush`].
     pub(super) fn push(&self, bytes: Vec<u8>) -> Result<(), Overflow> {
         if bytes.is_empty() || self.is_ending.get() {
             return Ok(());

@@ -13,7 +13,7 @@ use crate::rt::socket::Stream;
 use crate::server::learner_stream::{LearnerStream, Piece, Start};
 use crate::wire::election::{FRAME_MAX, Hello, HelloForm, put_frame, read_frame};
 
-/// The most that anything here may take.
+/// Timeout for every step of these tests.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Runs a test on an executor, for a bounded time.
@@ -28,12 +28,12 @@ fn listen() -> Listener {
     Listener::bind("127.0.0.1:0".parse().expect("an address"), 64).expect("a free port")
 }
 
-/// A port where nobody listens.
+/// Returns a port without a listener.
 fn free_port() -> u16 {
     listen().local_addr().port()
 }
 
-/// Members with these numbers and ports: quorum, election.
+/// Builds a membership from tuples of server id, quorum port and election port.
 fn membership(ports: &[(i64, u16, u16)]) -> Arc<Membership> {
     let host = |port| HostPort { host: "127.0.0.1".to_owned(), port };
     let members: BTreeMap<_, _> = ports
@@ -67,7 +67,7 @@ impl Server {
         while self.heard.is_empty() {
             timeout(LIMIT, poll_fn(|cx| self.peers.poll_ready(cx))).await.expect("something is heard in time");
             self.heard.extend(self.peers.take());
-            // Of little interest here but in the test of its own.
+            // Skip connect and disconnect events unless the test asks for them.
             self.heard
                 .retain(|event| !self.skips_peers || !matches!(event, Event::PeerConnected(_) | Event::PeerLost(_)));
         }
@@ -92,7 +92,7 @@ impl Server {
         self.peers.notify(ServerId(to), vote.into());
     }
 
-    /// Hears nothing for some time: only ever used to show that something that would be wrong does not happen.
+    /// Checks that no event arrives for a while. Tests use this only to show that a wrong event does not occur.
     async fn hears_nothing(&mut self) {
         sleep(Duration::from_millis(100)).await;
         self.heard.extend(self.peers.take());
@@ -130,7 +130,7 @@ impl Other {
         Self { stream, bytes: Vec::new() }
     }
 
-    /// Dials `port` as server `id`, reachable at `own`.
+    /// Connects to `port` as server `id`, and announces `own` as its election port.
     async fn dial(port: u16, id: i64, own: u16) -> Self {
         Self::introduce(connect(port).await, id, own).await
     }
@@ -143,7 +143,7 @@ impl Other {
         Self::new(stream)
     }
 
-    /// Takes the next connection at `listener`, and who makes it.
+    /// Accepts the next connection at `listener`. Also returns the peer's identity from the handshake.
     async fn accept(listener: &Listener) -> (Self, i64) {
         let accepted = timeout(LIMIT, listener.accept()).await.expect("dialled in time").expect("a connection");
         let mut other = Self::new(Stream::adopt(accepted));
@@ -160,7 +160,7 @@ impl Other {
         timeout(LIMIT, self.stream.read(&mut self.bytes)).await.expect("in time").is_ok_and(|len| len > 0)
     }
 
-    /// The next vote; `None` at the end.
+    /// Returns the next vote, or `None` if the connection has closed.
     async fn vote(&mut self) -> Option<Vec<u8>> {
         loop {
             let frame = read_frame(&self.bytes).expect("a frame").map(|(vote, len)| (vote.to_vec(), len));
@@ -325,7 +325,7 @@ impl Silent {
         Self { port, waiting }
     }
 
-    /// It answers those that dial from now on.
+    /// Empties the accept queue, so that later connection attempts succeed.
     async fn answers(self) -> Listener {
         for _ in &self.waiting {
             self.port.accept().await.expect("one that waited");
@@ -348,7 +348,7 @@ fn a_server_that_is_removed_and_added_again_is_dialled_again() {
         let mut server = Server::start(options, vec![own]);
         server.skips_peers = false;
         server.notify(2, b"old");
-        // The dial begins with the next turns of the executor.
+        // Yield a few times, so that the connection attempt starts.
         for _ in 0..10 {
             executor::yield_now().await;
         }
@@ -392,7 +392,7 @@ async fn becomes(is_open: bool, address: SocketAddr) {
     timeout(LIMIT, change).await.unwrap_or_else(|| panic!("{address} is open: not {is_open} in time"));
 }
 
-/// A peer can connect to that port and deliver its vote.
+/// Checks that a peer can connect to `address` and deliver its vote.
 async fn takes_votes(server: &mut Server, address: SocketAddr) {
     let other = Other::introduce(Stream::connect(address, LIMIT).await.expect("connects"), 9, 1).await;
     other.send(b"vote").await;
@@ -420,7 +420,7 @@ fn another_election_address_is_opened_beside_the_one_before() {
         server.peers.configure(at(&[two]), None);
         becomes(false, one).await;
         takes_votes(&mut server, two).await;
-        // Changed and changed back before anything was done about it.
+        // The address changes and changes back before the port has moved.
         server.peers.configure(at(&[one]), None);
         server.peers.configure(at(&[two]), None);
         becomes(false, one).await;
@@ -436,7 +436,7 @@ fn rubbish_and_floods_harm_nobody() {
         let members = membership(&[(1, 1, own_port), (9, 2, their_port)]);
         let mut server = Server::start(options(1, &members), vec![own]);
 
-        // No handshake at all, more often than there are places.
+        // Open more connections than the handshake limit allows, and send no handshake.
         let mut silent = Vec::new();
         for _ in 0..200 {
             silent.push(connect(own_port).await);
@@ -448,7 +448,7 @@ fn rubbish_and_floods_harm_nobody() {
             assert!(!Other::new(stream).more().await, "closed");
         }
         assert_eq!(Other::dial(own_port, 1, their_port).await.vote().await, None, "our own number");
-        // Frames that are none.
+        // Frames with an invalid length close the connection.
         for length in [0_i32, -1, FRAME_MAX as i32 + 1] {
             let mut other = Other::dial(own_port, 9, their_port).await;
             other.stream.write_all(&length.to_be_bytes()).await.expect("written");
@@ -471,7 +471,7 @@ fn rubbish_and_floods_harm_nobody() {
             }
         }
         assert!(count < 5000, "the newest of many count: {count}");
-        // The largest frame is one.
+        // A frame of the maximum size is accepted.
         let largest = vec![7; FRAME_MAX];
         other.send(&largest).await;
         assert_eq!(server.notification().await.1, largest);
@@ -499,7 +499,7 @@ fn a_stranger_is_answered_while_it_is_there() {
         for other in &mut others {
             assert_eq!(other.vote().await.as_deref(), Some(&b"I do"[..]));
         }
-        // One more gets the place of the oldest.
+        // One more peer evicts the oldest.
         let mut one_more = Other::dial(own_port, 200, 1).await;
         one_more.send(b"and to me?").await;
         assert_eq!(server.notification().await, (200, b"and to me?".to_vec()));
@@ -512,7 +512,7 @@ fn a_stranger_is_answered_while_it_is_there() {
     });
 }
 
-/// Pieces sent to the sender come out of the stream. The stream starts on the second request.
+/// Returns a sender and a stream that yields the pieces sent to it. The stream starts only on the second attempt.
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
     let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();
@@ -538,7 +538,7 @@ fn learners_come_speak_and_go() {
             learner.write_all(b"hello").await.expect("written");
             assert!(matches!(server.next().await, Event::LinkBytes(of, bytes) if of == link && bytes == b"hello"));
 
-            // Packets, a snapshot, packets, the end: in this order.
+            // Packets, a snapshot, more packets and the close must arrive in this order.
             let (state, start) = stream();
             server.peers.to_link(link, b"before ".to_vec());
             server.peers.to_link(link, b"it ".to_vec());
@@ -645,7 +645,7 @@ fn a_learner_that_does_not_read_is_cut_off() {
     });
 }
 
-/// Each of them has less than one link may have.
+/// The shared budget applies although no single queue exceeds the limit for one link.
 #[test]
 fn learners_without_a_vote_share_what_may_be_queued() {
     on_executor("links-shared", || async {
@@ -658,7 +658,7 @@ fn learners_without_a_vote_share_what_may_be_queued() {
             learners.push(connect(port).await);
             links.push(server.opened().await);
         }
-        // More than the kernel takes of any of them.
+        // Each size exceeds the kernel's socket buffers.
         for (link, bytes) in links.iter().zip([40 << 20, 50 << 20, 60 << 20]) {
             server.peers.to_link(*link, vec![0; bytes]);
         }
@@ -682,7 +682,7 @@ fn learners_without_a_vote_share_what_may_be_queued() {
 fn a_leader_is_dialled_until_it_opens_its_port() {
     on_executor("leader", || async {
         let port = free_port();
-        // The first pauses are short, however long the whole one is.
+        // The first retry delays are short, however long the configured delay is.
         let hour = Duration::from_secs(3600);
         let options = PeerOptions { dial_pause: hour, ..options(1, &membership(&[(1, 1, 1), (2, port, 2)])) };
         let mut server = Server::start(options, Vec::new());
@@ -701,7 +701,7 @@ fn a_leader_is_dialled_until_it_opens_its_port() {
         stream.write_all(b"leader").await.expect("written");
         assert!(matches!(server.next().await, Event::LeaderBytes(DialId(1), bytes) if bytes == b"leader"));
 
-        // A new dial silences the old one, and so does hanging up.
+        // After a new dial or a hang-up, the old connection produces no more events.
         stream.write_all(b"too late").await.expect("written");
         server.peers.dial(DialId(2), ServerId(2));
         let accepted = timeout(LIMIT, leader.accept()).await.expect("in time").expect("a connection");

@@ -61,7 +61,7 @@ pub(super) const BACKLOG: u32 = 128;
 /// Delay between attempts to open the election port at a new address.
 const PORT_PAUSE: Duration = Duration::from_secs(1);
 
-/// After a failed accept.
+/// Delay after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Votes {
@@ -74,7 +74,7 @@ pub(super) struct Votes {
     /// The configured addresses. `ports` catches up with them asynchronously.
     binds: RefCell<Vec<Bind>>,
     peers: RefCell<BTreeMap<ServerId, Peer>>,
-    /// Connections without a handshake, oldest first, by number.
+    /// Connections whose handshake is pending, with their numbers, oldest first.
     handshakes: RefCell<VecDeque<(u64, Rc<Stream>)>>,
     next_handshake: Cell<u64>,
 }
@@ -99,7 +99,7 @@ struct Peer {
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// For a server outside the configuration: the connection counter when it arrived.
+    /// For a server outside the configuration: the value of the connection counter when it connected.
     came: u64,
 }
 
@@ -242,7 +242,7 @@ impl Votes {
         }
     }
 
-    /// Makes sure that a task dials.
+    /// Starts a task that dials the server, unless one is running.
     fn dial(self: &Rc<Self>, to: ServerId, peer: &mut Peer) {
         if peer.dialler.is_none() {
             let hurry = Rc::new(Signal::default());
@@ -302,7 +302,7 @@ impl Votes {
                 Some(Err(error)) => {
                     self.tell_unreachable(to, &error);
                     if !self.is_member(to) {
-                        // Free the entry for a reachable server.
+                        // Free the entry, so that a reachable server can use it.
                         self.peers.borrow_mut().remove(&to);
                         return;
                     }
@@ -655,7 +655,7 @@ impl PeerOptions {
         let mut room = HELLO_ADDRESSES_MAX;
         let fitting =
             addresses.map(|address| (address.election.java_host(), address.election.port)).take_while(|(host, _)| {
-                // Brackets, colon, port and separator.
+                // Add room for the brackets, colon, port and separator.
                 room = room.saturating_sub(host.len() + 9);
                 room > 0
             });

@@ -31,7 +31,7 @@ use crate::rt::memory::Memory;
 use crate::storage::core::{Command, Report};
 use crate::time::Instant;
 
-/// Messages taken in one go: all of them join one group commit.
+/// Maximum number of messages taken from the inbox at a time. They all join one group commit.
 const INBOX_TAKE_MAX: usize = 1024;
 
 /// The shell's channels and settings.
@@ -109,10 +109,10 @@ struct Shell {
     shift: Shift,
     /// When the current turn began.
     woken: Instant,
-    /// The interval of the replica's ticks, and the next one.
+    /// The interval between the replica's ticks, and the time of the next tick.
     tick: Duration,
     next_tick: Instant,
-    /// The same for the log's ticks.
+    /// The interval between the log's ticks, and the time of the next tick.
     log_tick: Duration,
     next_log_tick: Instant,
     /// The replica gets no tick before this instant.
@@ -177,7 +177,7 @@ impl Shell {
         if let Some(meters) = &mut self.output.meters {
             meters.end_turn(&self.replica, peers, self.woken, done);
         }
-        // A shard on this executor runs in the same task. It and the log may keep that task busy without a pause.
+        // A shard on this executor shares this task. The shard and the log may keep the task busy without a pause.
         let gave_way = self.shift.worked(done.since(self.woken)).await;
         let mut has_waited = false;
         let arrived = poll_fn(|cx| {

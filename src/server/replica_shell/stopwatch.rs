@@ -17,7 +17,7 @@ pub(in crate::server) struct Recovery {
     pub(in crate::server) took: Duration,
     pub(in crate::server) snapshot_took: Duration,
     pub(in crate::server) log_took: Duration,
-    /// Replayed from the log.
+    /// Transactions replayed from the log.
     pub(in crate::server) transactions: u64,
 }
 
@@ -25,7 +25,7 @@ pub(in crate::server) struct Recovery {
 pub(super) struct Stopwatch {
     figures: Figures,
     stages: Stages,
-    /// Sessions that had expired when the figures were reset.
+    /// The number of expired sessions at the last reset of the metrics.
     expired_before: u64,
     mismatches_before: u64,
     snapshot_begun: Option<Instant>,
@@ -34,7 +34,7 @@ pub(super) struct Stopwatch {
     unavailable_since: Option<Instant>,
     /// When the leader was elected, until this server serves clients under it.
     elected_at: Option<Instant>,
-    /// Election times that wait until the role is known, because observers do not report them.
+    /// Election times that are held until the role is known, because observers do not report them.
     elections: Tally,
     /// The last transaction that is durable.
     durable: Zxid,
@@ -63,7 +63,7 @@ impl Stopwatch {
         }
     }
 
-    /// An election has named a leader.
+    /// Records that an election has chosen a leader.
     pub(super) fn elected(&mut self, now: Instant) {
         self.elected_at = Some(now);
         if let Some(since) = self.electing_since.take() {
@@ -99,7 +99,7 @@ impl Stopwatch {
         }
     }
 
-    /// A frame of the log is durable.
+    /// Records that a frame of the log has become durable.
     fn wrote(&mut self, through: Zxid, took: Took) {
         let before = std::mem::replace(&mut self.durable, through);
         let first = if before.epoch() == through.epoch() { before.counter() } else { 0 };

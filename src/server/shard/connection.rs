@@ -17,8 +17,8 @@
 //! stay in the socket, where their arrival still counts as a heartbeat.
 //!
 //! The [`Load`] bounds all connections of a shard together. If too many requests wait for the disk, the shard stops
-//! reading from connections that would add more. Reads that need not queue continue. If unsent responses and
-//! incomplete requests occupy too much, the connection with the largest backlog is closed.
+//! reading from connections that would add more. Reads that can be answered at once continue. If unsent responses and
+//! incomplete requests use too much memory, the connection with the largest backlog is closed.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -68,7 +68,7 @@ pub(super) const OUT_PAUSE_BYTES: usize = 1 << 20;
 /// before it reads a response, so the lower limit would cause a deadlock.
 pub(super) const OUT_AHEAD_BYTES: usize = 16 << 20;
 
-/// Bytes of requests that are read while answers wait for the client.
+/// Maximum bytes of requests that are read ahead while the client is not reading its responses.
 pub(super) const READ_AHEAD_MAX: usize = 8 << 20;
 
 /// A connection is closed beyond this many bytes of unsent responses and events. No single response is this large.
@@ -100,7 +100,7 @@ pub(super) enum Queued {
     Write {
         xid: Xid,
         op: OpCode,
-        /// Bytes of its body, and of the identities that go with it.
+        /// Size in bytes of the request body and the attached identities.
         len: usize,
         received: Instant,
     },
@@ -123,7 +123,7 @@ impl Queued {
         }
     }
 
-    /// Its part of [`Load::multi_bytes`].
+    /// The request's contribution to [`Load::multi_bytes`].
     fn multi_len(&self) -> Option<usize> {
         if let Self::Write { op: OpCode::MULTI, len, .. } = self { Some(*len) } else { None }
     }
@@ -133,7 +133,7 @@ impl Queued {
         matches!(self, Self::Write { .. })
     }
 
-    /// Whether it counts among [`WAITING_READS_MAX`].
+    /// Whether the request counts towards [`WAITING_READS_MAX`].
     fn is_read(&self) -> bool {
         matches!(self, Self::Read { .. })
     }
@@ -188,7 +188,7 @@ pub(super) struct Connection {
     waiting_reads: usize,
     /// The shard's totals.
     load: Rc<Load>,
-    /// When the request arrived that waits for the lease.
+    /// The arrival time of the request that is waiting for the lease.
     pub(super) held_since: Option<Instant>,
     /// Reading is paused because of a limit of the whole shard.
     pub(super) waits_for_room: bool,
@@ -196,7 +196,7 @@ pub(super) struct Connection {
     /// connections run together when a batch is published, and long ones would block the shard. This read runs in a
     /// normal turn instead.
     pub(super) waits_with_long_read: bool,
-    /// Its part of [`Load::held`].
+    /// This connection's contribution to [`Load::held`].
     held: usize,
     /// Bytes of answers that the writer task has taken.
     pub(super) in_writer: usize,
@@ -210,11 +210,11 @@ pub(super) struct Connection {
     pub(super) out: Vec<u8>,
     /// A writer task is waiting for the socket and will send `out`.
     pub(super) is_writing: bool,
-    /// The reader task, if it waits for the queue or `out` to become shorter, or for the handshake.
+    /// The reader task, while it waits for the handshake or for the queue or `out` to shrink.
     pub(super) reader: Option<Waker>,
-    /// Listed to be flushed at the end of this turn.
+    /// Whether the connection is listed for the flush at the end of this turn.
     pub(super) is_dirty: bool,
-    /// When its answers were last given to the socket.
+    /// When responses were last written to the socket.
     pub(super) given: Instant,
     /// When the pending new session was requested; `None` if a session is being resumed.
     pub(super) session_asked: Option<Instant>,
@@ -270,7 +270,7 @@ impl Connection {
         }
     }
 
-    /// Whether its reader has to wait.
+    /// Whether the reader task has to wait.
     pub(super) fn is_paused(&self) -> bool {
         match self.stage {
             Stage::New => false,
@@ -294,7 +294,7 @@ impl Connection {
             || self.waiting_reads >= WAITING_READS_MAX
     }
 
-    /// Whether so many answers wait for the client that no more of its requests are executed.
+    /// Whether request execution is paused because the client has too many unread responses.
     pub(super) fn waits_for_client(&self) -> bool {
         let is_ahead = self.read_ahead >= READ_AHEAD_MAX;
         self.out_bytes() + self.in_writer >= if is_ahead { OUT_AHEAD_BYTES } else { OUT_PAUSE_BYTES }
@@ -310,7 +310,7 @@ impl Connection {
         self.out_bytes() + self.in_writer + self.read_ahead
     }
 
-    /// Whether its requests are to be read although they are not executed yet.
+    /// Whether the shard should keep reading requests although it does not execute them yet.
     pub(super) fn reads_ahead(&self) -> bool {
         self.stage == Stage::Open
             && self.waits_for_client()
@@ -327,14 +327,15 @@ impl Connection {
         }
     }
 
-    /// Whether the client counts as alive while its request waits for the lease. It may wait for the response before it
-    /// pings again. But after a session timeout it must send something, or a dead client would keep its locks.
+    /// Whether the client counts as alive while its request waits for the lease. The client may wait for the response
+    /// before it pings again. But after a session timeout it must send something, or a dead client would keep its
+    /// locks.
     pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
         self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
     }
 
-    /// Whether the socket has received something since the last look.
+    /// Whether the socket has received data since the last check.
     pub(super) fn has_unread_news(&mut self) -> bool {
         let before = std::mem::replace(&mut self.unread, self.stream.unread());
         self.unread != before
@@ -355,7 +356,7 @@ impl Connection {
     /// Appends a pending request.
     ///
     /// # Panics
-    /// If it is a read that may take long: [`Connection::waits_with_long_read`].
+    /// If the request is a potentially long read: see [`Connection::waits_with_long_read`].
     pub(super) fn enqueue(&mut self, request: Queued) {
         let is_long = matches!(request, Queued::Read { op, .. } if read::is_long(op));
         assert!(!is_long, "a long read must not be queued");
@@ -393,7 +394,7 @@ impl Connection {
         self.queue.front().is_some_and(|request| !request.is_write())
     }
 
-    /// A write that goes to the replica and is not answered yet.
+    /// Queues a write that is sent to the replica and waits for its response.
     pub(super) fn enqueue_write(&mut self, xid: Xid, op: OpCode, body_len: usize, received: Instant) {
         self.enqueue(Queued::Write { xid, op, len: body_len + self.identities.bytes(), received });
     }
@@ -410,7 +411,7 @@ impl Connection {
         }
     }
 
-    /// Whether there is something for the socket.
+    /// Whether there is output to send.
     pub(super) fn has_unsent(&self) -> bool {
         !self.out.is_empty() || self.deferred.is_some() || self.tls.as_ref().is_some_and(|tls| tls.has_output())
     }
@@ -422,7 +423,7 @@ impl Connection {
         }
     }
 
-    /// Updates the shard's load with this connection's backlog. Shared events count there by themselves.
+    /// Updates the shard's load with this connection's backlog. Shared events are counted separately.
     pub(super) fn book_held(&mut self) {
         let deferred = self.deferred.as_ref().map_or(0, |deferred| deferred.own_bytes());
         let now = self.out.len() + deferred + self.in_writer + self.read_ahead;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use super::load::Load;
 
-/// The size of a block, and about the most that a connection copies between two yields.
+/// The size of a block. It is also roughly the most that a connection copies between two yields.
 const BLOCK_BYTES: usize = 16 << 10;
 
 /// Whole event frames. The block counts towards the shard's [`Load`] once, until the last watcher has copied it.

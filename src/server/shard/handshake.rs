@@ -55,7 +55,7 @@ impl State {
         Flow::Pause
     }
 
-    /// The replica has opened the session of this connection.
+    /// Completes the handshake after the replica has opened the connection's session.
     pub(super) fn opened(
         &mut self,
         id: ConnectionId,

@@ -7,8 +7,9 @@
 //!
 //! Work is measured, not counted in steps: a client that sends its messages byte by byte causes many steps, but hardly any work.
 //!
-//! An idle client does not delay the others, but it counts towards `outstandingHandshake.limit`. When the limit is reached, a new client
-//! replaces the one whose next complete message is overdue for longest. Partial messages do not reset that time.
+//! An idle client does not delay the others, but it counts towards `outstandingHandshake.limit`. When the limit is
+//! reached, a new client evicts the client that has kept the server waiting longest for a complete message. Partial
+//! messages do not reset the waiting time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -106,8 +107,8 @@ impl Handshakes {
         done
     }
 
-    /// Reads what the client sends next. `waited` is how long the server has waited for the same message before. Meanwhile the connection may be
-    /// closed to [make room](Self::give_way).
+    /// Reads the client's next bytes. `waited` is how long the server has already waited for this message. During the
+    /// read, the connection may be closed to [make room](Self::give_way).
     pub(super) async fn read(
         &self,
         stream: &Rc<Stream>,
@@ -140,7 +141,7 @@ impl Handshakes {
     }
 }
 
-/// Everything else that is ready runs before the next step.
+/// Lets all other ready tasks run before the next handshake step.
 async fn pause(place: Place) {
     let begun = clock::now();
     yield_now().await;

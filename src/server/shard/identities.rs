@@ -8,13 +8,13 @@ use crate::pipeline::auth;
 use crate::wire::acl::Id;
 use crate::wire::quorum;
 
-/// Enough for a thousand credentials of a gateway.
+/// The limit for one connection's identities. It is enough for a gateway with a thousand credentials.
 const BYTES_MAX: usize = 128 << 10;
 
-// Every leader accepts what a learner forwards.
+// The leader must accept all identities that a learner forwards.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
-/// More than [`BYTES_MAX`], or more than a leader of an earlier version accepts with a request.
+/// The identities would exceed [`BYTES_MAX`], or the limit that a leader of an earlier version applies to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
     /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.

@@ -20,12 +20,13 @@ use crate::time::Instant;
 #[derive(Debug, Default)]
 pub(in crate::server) struct Lease {
     until: AtomicU64,
-    /// A connection waits for it to be renewed.
+    /// Whether a connection is waiting for a renewal.
     is_awaited: AtomicBool,
 }
 
 impl Lease {
-    /// Extends the lease after everything else was sent to the shards. Returns whether they have to be woken.
+    /// Extends the lease. Call it after all other messages were sent to the shards. Returns whether the shards must be
+    /// woken.
     pub(in crate::server) fn grant(&self, until: Instant) -> bool {
         self.until.store(until.0, Ordering::SeqCst);
         self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)
@@ -37,14 +38,15 @@ impl Lease {
 
     /// Makes the next [`Lease::grant`] wake the shards. Returns the end of the current lease.
     fn await_next(&self) -> Instant {
-        // The store comes before the load here and in `grant`: one of the two sees the other.
+        // Both here and in `grant`, the store precedes the load. So at least one side sees the other's store.
         self.is_awaited.store(true, Ordering::SeqCst);
         self.until()
     }
 }
 
 impl State {
-    /// A shard's first copy of the lease after a change of role: a leader or learner has to ask for it first.
+    /// A shard's initial copy of the lease after a role change. On a leader or learner it is already expired, so the
+    /// shard must fetch the current lease.
     pub(super) const fn first_lease(standing: Standing) -> Instant {
         match standing {
             Standing::Leading | Standing::Following | Standing::Observing => Instant(0),
@@ -52,8 +54,8 @@ impl State {
         }
     }
 
-    /// Counts the answers of this turn, which are not sent before the lease is renewed. They share the memory limit of answers that clients
-    /// do not read.
+    /// Accounts for this turn's responses, which are held until the lease is renewed. They count towards the memory
+    /// limit for unsent responses.
     pub(super) fn book_held_back(&mut self, options: &ShardOptions) {
         if self.turn.bytes == 0 {
             return;
@@ -82,7 +84,7 @@ impl State {
 }
 
 impl Shard {
-    /// Looks for a newer lease if the one that is known ends before `turn_end`.
+    /// Checks for a newer lease if the shard's copy expires before `turn_end`.
     pub(super) fn renew_lease(self: &Rc<Self>, turn_end: Instant) {
         if turn_end <= self.state.borrow().lease {
             return;
@@ -96,7 +98,7 @@ impl Shard {
         }
     }
 
-    /// Holds answers back until the lease is renewed, if it has ended before `now`.
+    /// If the lease expired before `now`, holds responses back until it is renewed.
     pub(super) fn hold_answers(&self, now: Instant) {
         let state = &mut *self.state.borrow_mut();
         let lease = &self.shared.lease;

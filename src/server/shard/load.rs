@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(super) struct Load {
     /// Bodies of requests that are not answered yet.
     pub(super) queued: Cell<usize>,
-    /// Bytes of `multi` requests that are not answered yet, and the part of them whose connections have closed.
+    /// Bytes of unanswered `multi` requests: the total, and the part that belongs to closed connections.
     pub(super) multi_bytes: Cell<usize>,
     pub(super) abandoned_multi_bytes: Cell<usize>,
     /// Unsent responses and events, and requests that are incomplete or were read ahead.
@@ -35,20 +35,21 @@ impl Load {
         }
     }
 
-    /// Whether connections have to be closed: the shard holds more than its part, and all shards together hold too much.
+    /// Whether connections must be closed: this shard exceeds its share, and all shards together exceed the limit.
     pub(super) fn is_too_much(&self) -> bool {
         self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
     }
 
-    /// Whether requests may be read ahead. That ends at half of the limit, so that it is never the reason to close a connection.
+    /// Whether requests may be read ahead. Reading ahead stops at half of the limit, so that it never causes a
+    /// connection to be closed.
     pub(super) fn allows_reading_ahead(&self) -> bool {
         self.held.get() < self.held_max / 2
     }
 
-    /// A connection held `before` bytes, and now holds `now`.
+    /// Records that a connection's backlog changed from `before` to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
-        // It wraps for a moment at most.
+        // The total may wrap around, but only briefly.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }

@@ -81,7 +81,7 @@ use turn::Turn;
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
 
-/// Messages that a shard takes from its inbox in one go.
+/// Maximum number of messages that a shard takes from its inbox at a time.
 const INBOX_TAKE_MAX: usize = 256;
 
 /// Reading pauses beyond this many bytes of writes collected for the replica, until they are sent.
@@ -198,7 +198,7 @@ struct State {
     connections: Slots<Connection>,
     /// The next batch for the replica.
     outgoing: ShardBatch,
-    /// Whether the task that sends `outgoing` is about to run, or waits for room.
+    /// Whether the task that sends `outgoing` is about to run, or is waiting for space in the replica's inbox.
     is_sending: bool,
     /// The waker of the idle sending task.
     sender: Option<Waker>,
@@ -272,7 +272,7 @@ impl Shard {
         received.is_ok() && !self.state.borrow().is_stopping
     }
 
-    /// Handles what has been taken from the inbox.
+    /// Handles the messages that were taken from the inbox.
     fn handle_received(self: &Rc<Self>) {
         let mut messages = std::mem::take(&mut self.inbox.borrow_mut().messages);
         for message in messages.drain(..) {
@@ -320,7 +320,7 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // `newest` can also decrease. The original goal is then no longer visible on any shard.
+            // `newest` can also decrease. In that case, no shard shows the version `goal` any longer.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -478,7 +478,7 @@ impl Shard {
         }
     }
 
-    /// Takes a new connection over.
+    /// Takes over a new connection.
     fn adopt(self: Rc<Self>, accepted: Accepted, door: Door) {
         if self.state.borrow().is_stopping {
             return;
@@ -611,7 +611,7 @@ impl State {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // Answers that were held back are too late for a session that is over.
+        // The session has ended, so responses that were held back must not be sent.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -641,10 +641,10 @@ impl State {
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage == Stage::Open {
                 if connection.waits_for_disk() || connection.is_alive_while_held(now) {
-                    // We do not read because our disk, leader or quorum is slow, so the client's pings are still in the socket.
+                    // A slow disk, leader or quorum has paused reading, so the client's pings are still in the socket.
                     connection.heard = now;
                 } else if connection.waits_for_client() && connection.has_unread_news() {
-                    // Its pings may wait in the socket, too, if no more of its requests are read ahead.
+                    // Once the shard stops reading ahead, this client's pings also stay in the socket.
                     connection.heard = now;
                 }
                 items.extend(connection.unheard());
@@ -679,7 +679,7 @@ impl State {
         }
     }
 
-    /// The watcher that stands for a connection.
+    /// The watcher id of the connection in `slot`.
     fn watcher(slot: u32) -> Watcher {
         Watcher(slot)
     }

@@ -1,8 +1,9 @@
 //! Limits how much work a shard's `multi` requests give the replica at once.
 //!
-//! The replica handles writes in order, and a 1 MB `multi` takes about 30 ms. Other clients would wait for all that
-//! arrived before their own requests. So a shard passes on about [`IN_FLIGHT_MAX`] bytes of them, and further ones wait
-//! in line until those are answered. Other writes, and small multis that are not pipelined, do not wait.
+//! The replica handles writes in order, and a 1 MB `multi` takes about 30 ms. Without a limit, other clients would wait
+//! for every `multi` that arrived before their own requests. So a shard forwards about [`IN_FLIGHT_MAX`] bytes of
+//! multis, and further multis wait in line until those are answered. Other writes, and small multis that are not
+//! pipelined, do not wait.
 
 use std::collections::VecDeque;
 
@@ -10,7 +11,8 @@ use super::State;
 use super::connection::{Connection, Stage};
 use crate::replica::message::ConnectionId;
 
-/// No further `multi` starts while this many bytes of them are unanswered. They take the replica about 7 ms.
+/// No further `multi` starts while this many bytes of multis are unanswered. The replica needs about 7 ms for this
+/// amount.
 const IN_FLIGHT_MAX: usize = 256 << 10;
 
 /// A `multi` below this size never waits if it is the connection's only pending request.
@@ -59,8 +61,8 @@ impl Multis {
 }
 
 impl State {
-    /// Releases the room of multis whose connections were closed. It is kept until the next batch or tick, because the
-    /// replica still handles them. Otherwise clients could bypass the line by disconnecting.
+    /// Releases the budget used by multis of closed connections. That budget stays reserved until the next batch or
+    /// tick, because the replica still handles these multis. Otherwise clients could bypass the line by disconnecting.
     pub(super) fn release_abandoned_multis(&mut self) {
         self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
     }

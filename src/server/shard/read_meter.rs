@@ -14,7 +14,8 @@ const STAT_LEN: usize = 68;
 pub(super) struct ReadMeter {
     pub(super) bytes: Namespaces<Tally>,
     waits: Option<Histogram>,
-    /// The latest wait and the number of reads that had it. Reads that arrive together are recorded together.
+    /// The latest wait time and the number of reads that waited this long. Reads that arrive together are recorded
+    /// together.
     latest_wait: (Duration, u64),
 }
 
@@ -53,7 +54,7 @@ impl ReadMeter {
         }
     }
 
-    /// The waits, padded with zeros to `reads` values for the reads that did not wait.
+    /// The wait times of all `reads` reads. A read that did not wait counts as zero.
     pub(super) fn waits(&self, reads: u64) -> Histogram {
         let mut waits = self.waits.clone().unwrap_or_default();
         waits.record_n(self.latest_wait.0, self.latest_wait.1);

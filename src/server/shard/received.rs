@@ -1,9 +1,9 @@
 //! Bytes that have arrived from a client and are not handled yet.
 //!
-//! Requests are taken off the front. The rest moves to the front of the buffer only when at least as much was taken, so that the cost per byte
-//! is constant, however much waits behind a slow request.
+//! Requests are taken from the front. The remaining bytes are moved to the front only when at least as many bytes have
+//! been taken. This keeps the cost per byte constant, however much data is queued after a slow request.
 
-/// Capacity that is kept although little of it is in use.
+/// Capacity that is kept even if little of it is in use.
 const KEEP_BYTES: usize = 512 << 10;
 
 /// A buffer of up to this size does not count towards the memory limit.
@@ -27,7 +27,8 @@ impl Received {
         self.bytes.len() - self.taken
     }
 
-    /// The memory that the unhandled bytes occupy, if it is worth counting. A few bytes can keep a large buffer.
+    /// The memory that the unhandled bytes occupy, or 0 for a small buffer. A few bytes can keep a large buffer
+    /// allocated.
     pub(super) fn held_bytes(&self) -> usize {
         if self.len() == 0 || self.bytes.capacity() <= UNCOUNTED_BYTES {
             return 0;

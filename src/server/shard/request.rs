@@ -34,7 +34,7 @@ use super::{Shard, State};
 /// Requests between two clock reads. A clock read costs a tenth of a request.
 const UNTIMED_MAX: u32 = 16;
 
-/// Characters of an unknown scheme that are logged: clients may write anything there.
+/// Maximum number of characters logged for an unknown scheme, because the client controls that text.
 const SCHEME_LOGGED_MAX: usize = 32;
 
 /// Size of a frame's length prefix.
@@ -119,7 +119,8 @@ impl Shard {
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
 
-    /// Counts the connection's incomplete request, and closes the largest holders of a budget that is exceeded.
+    /// Accounts for the connection's incomplete request. If a memory budget is exceeded, closes the connections that
+    /// use the most of it.
     fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, received: &Received) {
         self.limit_watches(state);
         if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
@@ -194,7 +195,7 @@ fn ends_session(frame: &[u8]) -> bool {
     RequestHeader::decode(&mut Reader::new(frame)).is_ok_and(|header| header.op == OpCode::CLOSE_SESSION)
 }
 
-/// Whether a request would wait for the disk, or behind one that does.
+/// Whether a request would be queued, because it waits for the disk or follows a request that does.
 fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
     let is_immediate = |header: RequestHeader| {
         matches!(header.op, OpCode::AUTH | OpCode::SASL | OpCode::PING) || read::is_read(header.op)

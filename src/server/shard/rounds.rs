@@ -5,7 +5,8 @@
 //! large wait in line. Each new round admits as many as fit, and at least one. Between rounds, all other ready tasks
 //! run and the sockets are polled.
 //!
-//! A read can also take long although its response is short. It fills the round if it overruns its connection's turn.
+//! A read can also be slow although its response is short. If such a read runs past the end of its connection's turn,
+//! the round counts as full.
 //!
 //! Small responses never wait here, and sizes are only estimated once a round is full.
 
@@ -31,7 +32,7 @@ use super::{Shard, State};
 /// Bytes of answers after which a round is full.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// A long read fills the round if it ends this much later than its connection's turn.
+/// A long read fills the round if it runs this long past the end of its connection's turn.
 pub(super) const OVERRUN_MAX: Duration = Duration::from_micros(200);
 
 /// A response is large from this many bytes of znode data.
@@ -46,7 +47,7 @@ const CHILD_BYTES: usize = 32;
 /// The current round and the connections that wait for later rounds.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
-    /// Bytes of answers that were made in this round.
+    /// Bytes of responses produced in this round.
     bytes: usize,
     /// Estimated response size of the connection that is about to join the line.
     wanted: usize,
@@ -69,7 +70,7 @@ impl Rounds {
         self.bytes >= ROUND_BYTES
     }
 
-    /// Whether it is this connection's turn although the round is full. That holds for one answer.
+    /// Whether this connection was admitted although the round is full. An admission is valid for one response.
     pub(super) fn take_turn(&mut self, slot: u32) -> bool {
         let turn = self.turns.iter().position(|turn| *turn == slot);
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
@@ -80,7 +81,7 @@ impl Rounds {
         self.wanted = len;
     }
 
-    /// Whether a task has to be started that begins the next round.
+    /// Whether the caller must start a task to begin the next round.
     fn needs_task(&mut self) -> bool {
         self.is_full() && !mem::replace(&mut self.has_task, true)
     }
@@ -156,10 +157,10 @@ impl Shard {
     }
 }
 
-/// How much the response to a read adds to the round. Small responses add nothing: in a full round, every read costs
-/// a second lookup.
+/// How much the response to a read adds to the round. Small responses add nothing, because a full round is costly:
+/// every read then needs a second lookup.
 pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
-    // Every child takes a length field, so no large response is shorter.
+    // Every child needs a length field, so a large response has at least this length.
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }
@@ -175,7 +176,7 @@ pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
         return read::is_long(header.op).then_some(ROUND_BYTES);
     }
     let request = PathWatchRequest::decode(&mut reader).ok()?;
-    // Reads find the root under the empty path, too.
+    // A read of the empty path also returns the root.
     let path = if request.path.is_empty() { "/" } else { &request.path };
     let znode = view.znode(path)?;
     match header.op {

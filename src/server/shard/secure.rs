@@ -183,7 +183,7 @@ impl Shard {
             Err(problem) => {
                 tracing::debug!(target: "client", peer = %connection.peer, problem, "TLS error, closing connection");
                 if connection.is_writing {
-                    // Otherwise the reader would wait until the client has read everything.
+                    // Discard the output, or the reader would wait until the client has read all of it.
                     connection.give_up();
                 }
                 None

@@ -3,14 +3,16 @@
 //! Responses always collect as plaintext in `out`. They are encrypted (sealed) piece by piece when the socket is ready.
 //! So a slow client's backlog is counted in the same way with and without TLS.
 //!
-//! **Each answer and each event starts a new record.** OpenSSL reads a whole record from the socket and keeps what the caller did not ask
-//! for. kazoo and the C client take one answer, then wait for the socket: an answer that is already in OpenSSL's buffer would stay there
-//! until the next one arrives. The records of many answers still leave with one system call.
+//! **Each response and each event starts a new record.** OpenSSL reads a whole record from the socket and buffers the
+//! bytes that the caller did not ask for. kazoo and the C client read one response and then wait for the socket. A
+//! response that is already in OpenSSL's buffer would therefore stay there until the next one arrives. The records of
+//! many responses are still sent with one system call.
 
 use crate::tls::Session;
 use crate::tls::session::RECORD_MAX;
 
-/// With this many bytes of answers sealed, the rest waits until the socket has taken them. The last record may exceed it.
+/// Sealing pauses after this many bytes of responses, until the socket has accepted them. The last record may exceed
+/// the limit.
 pub(super) const SEAL_MAX: usize = 256 << 10;
 
 /// A connection's TLS session and its unsent records. A writer task runs while there are any.
@@ -20,7 +22,7 @@ pub(super) struct Secured {
     sealed: Vec<u8>,
     /// Bytes at the front of the connection's `out` that are sealed already.
     taken: usize,
-    /// Bytes after them that belong to the same frame.
+    /// Bytes of the current frame that are not sealed yet.
     frame_rest: usize,
 }
 
@@ -77,7 +79,7 @@ impl Secured {
         self.session.is_worn()
     }
 
-    /// Whether there is something to send besides answers.
+    /// Whether the TLS layer has records to send, apart from the unsealed responses.
     pub(super) fn has_output(&self) -> bool {
         !self.sealed.is_empty() || self.session.has_output()
     }
@@ -90,8 +92,8 @@ impl Secured {
     }
 }
 
-/// The length of the first frame in `plain`. The output of a four-letter command is unframed and comes last. Read as a
-/// length, its text exceeds the buffer, so it counts as one frame.
+/// The length of the first frame in `plain`. The output of a four-letter command is unframed and comes last. Its first
+/// four bytes, read as a length, exceed the buffer, so the whole text counts as one frame.
 fn frame_len(plain: &[u8]) -> usize {
     let len = plain.first_chunk().map_or(u32::MAX, |head| u32::from_be_bytes(*head));
     plain.len().min(4 + len as usize)

@@ -177,7 +177,7 @@ impl Shard {
         match resumed.or(read).await {
             None => {}
             Some(Ok(len @ 1..)) => _ = self.hear_client(slot, len),
-            // The next read finds the end again, after the requests before it are answered.
+            // The input has ended. The next read detects this again, after the earlier requests are answered.
             Some(_) => self.paused_while(slot, Connection::is_paused).await,
         }
     }

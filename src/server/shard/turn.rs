@@ -1,7 +1,7 @@
 //! Tracks a turn's responses until they are written to the sockets, when their latency is known.
 //!
-//! Requests that came together are one entry, so that a pipelined read costs a comparison and an addition here. See
-//! [`crate::latency`] for what is measured.
+//! Requests that arrived together share one entry, so a pipelined read costs only a comparison and an addition here.
+//! See [`crate::latency`] for what is measured.
 
 use super::State;
 use crate::latency::Stage;
@@ -14,7 +14,7 @@ const KEEP: usize = 4096;
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     answered: Vec<Answered>,
-    /// Bytes that were written for clients.
+    /// Bytes of responses and events produced in this turn.
     pub(super) bytes: usize,
     /// How much this turn adds to the current round; see [`round_cost`](super::rounds::round_cost).
     pub(super) round_bytes: usize,

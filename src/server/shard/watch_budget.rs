@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use super::connection::Stage;
 use super::{Shard, State};
 
-/// Watches may occupy this multiple of the limit for unsent responses, which makes a quarter of the memory.
+/// Watches may occupy this multiple of the limit for unsent responses. That amounts to a quarter of the memory.
 const HELD_MULTIPLE: usize = 2;
 
 impl Shard {
@@ -31,7 +31,8 @@ impl Shard {
 }
 
 impl State {
-    /// Closes the connections with the most watches until the closing ones hold `excess` bytes.
+    /// Closes the connections with the most watches, until the watches of all closing connections add up to `excess`
+    /// bytes.
     #[cold]
     fn shed_watchers(&mut self, excess: usize) {
         if excess == 0 {

@@ -58,7 +58,7 @@ fn the_connection_with_the_largest_incomplete_request_is_closed() {
     server.stop();
 }
 
-/// Also when some clients disconnect while their multis wait or run.
+/// All multis are answered, even if some clients disconnect while their multis wait or run.
 #[test]
 fn large_multis_of_many_connections_are_all_answered() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -77,7 +77,7 @@ fn large_multis_of_many_connections_are_all_answered() {
     server.stop();
 }
 
-/// The events exceed what a turn copies, so most of them are shared.
+/// The events exceed the amount that one turn copies, so most of them use shared blocks.
 #[test]
 fn shared_events_arrive_before_the_responses_that_show_their_changes() {
     const SETS: usize = 5000;

@@ -1,4 +1,4 @@
-//! TLS as clients of whole servers see it.
+//! Tests TLS against complete servers, from the client's side.
 
 use super::*;
 use crate::server::options::TlsOptions;
@@ -19,7 +19,7 @@ fn dial(server: &Server) -> TcpStream {
     stream
 }
 
-/// The next frame; none at the end.
+/// Reads the next frame. Returns `None` if the connection has closed.
 fn next(stream: &mut impl Read) -> Option<Vec<u8>> {
     let mut len = [0; 4];
     stream.read_exact(&mut len).ok()?;
@@ -41,7 +41,8 @@ fn greet(stream: &mut (impl Read + Write), session: SessionId, password: &[u8]) 
     (response.session, response.password.to_vec())
 }
 
-/// Writes in groups until the server ends the connection, or so often; how many were answered.
+/// Sends up to `groups` groups of writes, and stops early if the server closes the connection. Returns the number of
+/// responses.
 fn write_on(stream: &mut (impl Read + Write), groups: i32) -> i32 {
     const GROUP: i32 = 20;
     let mut answered = 0;
@@ -60,7 +61,8 @@ fn write_on(stream: &mut (impl Read + Write), groups: i32) -> i32 {
     answered
 }
 
-/// TLS 1.2 cannot change its keys: its connections end some day, but never between a request and its answer.
+/// TLS 1.2 cannot change its keys, so the server eventually closes the connection. It never does so between a request
+/// and its response.
 #[test]
 fn a_connection_with_a_worn_key_ends_when_all_is_answered() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -114,11 +116,11 @@ fn a_client_is_served_between_the_handshakes_of_others() {
     server.stop();
 }
 
-/// Whether a new client gets in before half of [`PATIENCE`] is over. `meanwhile` is called between its attempts.
+/// Whether a new client is accepted within half of [`PATIENCE`]. `meanwhile` is called between its attempts.
 fn gets_in(server: &Server, mut meanwhile: impl FnMut()) -> bool {
     let end = clock::now() + PATIENCE / 2;
     let is_served = || tls::secured(dial(server), Protocol::Tls13).write_all(&[0]).is_ok();
-    // Refused at first, because a client may need some time.
+    // The first attempts are refused, because a pending handshake gets some time before it is evicted.
     std::iter::repeat_with(|| {
         meanwhile();
         is_served()
@@ -144,7 +146,7 @@ fn a_client_that_sends_its_handshake_byte_by_byte_gives_way() {
     let (slow, greeting, begun) = (dial(&server), tls::greeting(), clock::now());
     let mut sent = 0;
     let send = || {
-        // It is never silent for long.
+        // The slow client sends single bytes, so it is never silent for long.
         if clock::now().since(begun) > PATIENCE / 100 * sent as u32 {
             let _ = (&slow).write_all(&greeting[sent..=sent]);
             sent += 1;

@@ -6,7 +6,7 @@ use super::*;
 use crate::session::password as apaches;
 use crate::wire::connect::Password;
 
-/// Connects to a session, or opens a new one; `None` if the server refuses it, or serves nobody yet.
+/// Resumes a session or opens a new one. Returns `None` if the server refuses it or is not serving clients yet.
 fn come(server: SocketAddr, session: SessionId, password: Password) -> Option<(TcpStream, ConnectResponse)> {
     let stream = TcpStream::connect(server).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
@@ -26,7 +26,8 @@ fn come(server: SocketAddr, session: SessionId, password: Password) -> Option<(T
     (response.timeout_ms > 0).then_some((stream, response))
 }
 
-/// A new session whose password is not derived from its id. An ensemble gives one when all members have connected.
+/// Opens a session whose password is not derived from its id. An ensemble issues such passwords once all members have
+/// connected.
 fn protected(server: SocketAddr) -> (TcpStream, ConnectResponse) {
     let deadline = clock::now() + PATIENCE;
     loop {
@@ -56,7 +57,7 @@ fn a_standalone_server_gives_no_session_to_a_stranger() {
     assert!(is_served(&owner));
     server.stop();
 
-    // Sessions and their passwords survive restarts, also with Apache's passwords for new sessions.
+    // Sessions and their passwords survive restarts, even if new sessions then get Apache's passwords.
     let mut options = Options::in_folder(folder.path());
     let server = Server::start(options.clone()).expect("starts again");
     assert!(come(server.address(), session, apaches(session)).is_none());

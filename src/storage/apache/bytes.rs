@@ -10,7 +10,7 @@ use crate::storage::error::StorageError;
 /// Bytes read from the disk at once.
 const PIECE_LEN: usize = 256 << 10;
 
-/// Endings of compressed snapshots (`snapshot.compression.method`).
+/// File extensions of compressed snapshots (`snapshot.compression.method`).
 const GZIP: &str = ".gz";
 const SNAPPY: &str = ".snappy";
 
@@ -44,7 +44,7 @@ pub(super) fn with_file<T>(
     result
 }
 
-/// Tells disk errors from corrupted data at `offset`.
+/// Classifies a failed read at `offset` as a disk error or as corrupted data.
 pub(super) fn read_failed(name: &str, offset: u64, error: io::Error) -> StorageError {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return StorageError::damaged(name, offset, "the file ends too early");

@@ -43,7 +43,7 @@ pub enum ExportError {
     /// There is nothing to export.
     #[error("this server has no data")]
     Empty,
-    /// The history is in doubt. Apache has no such mark, and would vote.
+    /// The history is in doubt. Apache cannot record this state, so the server would vote in elections.
     #[error("this member may lack acknowledged writes: it must not vote before it has followed a leader")]
     InDoubt,
     /// A new file cannot be written.
@@ -85,7 +85,7 @@ pub struct Exported {
     pub zxid: Zxid,
     /// Znodes of the newest state.
     pub znodes: u64,
-    /// Its sessions.
+    /// Sessions of the newest state.
     pub sessions: u64,
     /// Records after the snapshot.
     pub records: u64,
@@ -136,7 +136,7 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
     // After a crash during synchronization, the log may be ahead of the current epoch, which Apache refuses. A log with
-    // a transaction of an epoch has that epoch's whole initial history, so the member may claim it.
+    // a transaction of an epoch has that epoch's whole initial history, so the epoch is safe to use.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -258,7 +258,8 @@ impl LogWriter {
         put_record(&mut *self.out, payload).map_err(write_failed(&self.name))
     }
 
-    /// Writes a failed transaction in place of the snapshot's last one, if that is missing. Apache never replays it.
+    /// If the log lacks the snapshot's last transaction, writes a failed transaction with that zxid. Apache never
+    /// replays this placeholder.
     fn ensure_base(&mut self) -> Result<(), ExportError> {
         if self.last >= self.base {
             return Ok(());

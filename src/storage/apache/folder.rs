@@ -38,7 +38,7 @@ pub struct Options {
     pub tree: tree::Options,
     /// What to do about damage.
     pub damage: Damage,
-    /// Whether a log without a snapshot is taken for the whole history (`snapshot.trust.empty`).
+    /// Whether a log without a snapshot is trusted to hold the whole history (`snapshot.trust.empty`).
     pub trusts_empty: bool,
 }
 
@@ -46,13 +46,13 @@ pub struct Options {
 pub struct Found {
     /// The newest state.
     pub tree: Tree,
-    /// Its sessions with their timeouts in ms.
+    /// The sessions of that state, with their timeouts in ms.
     pub sessions: BTreeMap<SessionId, i32>,
     /// The snapshot's zxid and file name. `None` if there is only a log.
     pub snapshot: Option<(Zxid, String)>,
     /// Transactions replayed after the snapshot.
     pub transactions: u64,
-    /// Log files that they came from.
+    /// The number of log files that held those transactions.
     pub logs: usize,
     /// Problems that did not stop the import, but may mean that data is missing.
     pub doubts: Vec<String>,
@@ -60,9 +60,9 @@ pub struct Found {
     pub warnings: Vec<String>,
     /// Ephemerals that were deleted because their session no longer exists.
     pub deleted_ephemerals: usize,
-    /// Records that were left out because of [`Damage::CutAt`] or [`Damage::StopBefore`], as far as they can be read.
+    /// The number of readable records that were skipped because of [`Damage::CutAt`] or [`Damage::StopBefore`].
     pub dropped: u64,
-    /// Transactions after which the tree's digest was not the one in the log, and the first of them.
+    /// The number of transactions after which the tree digest differed from the logged one, and the first such zxid.
     pub digest_mismatches: (u64, Option<Zxid>),
     digests: Digests,
 }
@@ -98,7 +98,7 @@ pub fn logs(disk: &mut dyn Disk) -> Result<Vec<(Zxid, String)>, DiskError> {
 /// `acceptedEpoch` and `currentEpoch`. None if the file is missing: a standalone server does not write them.
 ///
 /// # Errors
-/// If one of the files has no number.
+/// If one of the files does not contain a number.
 pub fn epochs(snapshots: &mut dyn Disk) -> Result<(Option<Epoch>, Option<Epoch>), StorageError> {
     Ok((read_text(snapshots, ACCEPTED_NAME)?, read_text(snapshots, CURRENT_NAME)?))
 }
@@ -189,7 +189,8 @@ struct Start {
 }
 
 impl Folder<'_> {
-    /// Reads a member's state. A leader only sends what follows the last zxid, so the state at that zxid must be right.
+    /// Reads a member's state. The state at the last zxid must be correct, because a leader sends only the transactions
+    /// after it.
     fn read_verified(&mut self) -> Result<Option<Found>, ReadError> {
         let Some(found) = self.read(Damage::StopBefore, Zxid::MAX)? else { return Ok(None) };
         let last = found.tree.view().zxid();
@@ -286,7 +287,7 @@ impl Folder<'_> {
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // A member has stopped before the gap, and the leader has the rest.
+            // A member stops replay before the gap, and gets the remaining transactions from the leader.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "an older snapshot cannot replace the damaged one");
                 return Err(damage.into());
@@ -297,7 +298,7 @@ impl Folder<'_> {
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
-        // Apache creates the log with the first transaction. A new ensemble needs the votes of its members.
+        // A new ensemble has no log until its first transaction. Its members must still be able to vote.
         let is_unused_member = self.options.damage == Damage::StopBefore
             && last.counter() == 0
             && start.newest.counter() == 0

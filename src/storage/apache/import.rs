@@ -26,7 +26,7 @@ pub fn epochs_of(apache: &Standing, last: Zxid) -> Result<Epochs, StorageError> 
 pub struct Import {
     /// The state.
     pub found: Found,
-    /// For a member of an ensemble.
+    /// The epochs, if the server is an ensemble member.
     pub epochs: Option<Epochs>,
     /// The summary of the source folder, for `origin`.
     pub apache: Standing,

@@ -14,10 +14,11 @@
 //! ustring "BenWasHere"
 //! ```
 //!
-//! A file `snapshot.<zxid>` of Apache holds the same up to the "/", between a header and a checksum.
+//! Apache's `snapshot.<zxid>` file holds the same data up to the "/", between a header and a checksum.
 //!
 //! Our snapshots hold the exact state at the packet's zxid. Apache's are fuzzy: they may contain later changes. The
-//! leader sends these changes again as idempotent transactions. [`SnapReader`] handles the two exceptions.
+//! leader sends these changes again as idempotent transactions. [`SnapReader`] handles the two cases in which replay
+//! alone is not enough.
 
 mod bytes;
 pub mod dump;

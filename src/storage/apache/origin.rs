@@ -77,7 +77,7 @@ impl Standing {
         self.last() <= other.last() && self.time_ms() <= other.time_ms()
     }
 
-    /// Whether this is the folder `earlier`, perhaps without its log or with other snapshots.
+    /// Whether this folder ends with the same log record as `earlier` or, if it has no log, with the same snapshot.
     fn has_end_of(&self, earlier: &Self) -> bool {
         match self.log_end {
             Some(_) => self.log_end == earlier.log_end,
@@ -96,7 +96,7 @@ impl Standing {
 pub struct Origin {
     /// Apache's folder at the time of saving.
     pub apache: Standing,
-    /// The last zxid of our folder then, if both folders had the same state; otherwise [`OTHER_STATE`].
+    /// The last zxid of our folder at the time of saving, or [`OTHER_STATE`] if the two folders had different states.
     pub own: Zxid,
 }
 
@@ -125,11 +125,11 @@ impl OwnEnd {
 /// Which folder to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Ours.
+    /// Use our folder.
     Own,
-    /// Ours, but Apache's server may have acknowledged transactions that ours lacks.
+    /// Use our folder, although Apache's server may have acknowledged transactions that it lacks.
     OwnInDoubt,
-    /// Apache's.
+    /// Use Apache's folder.
     Apache,
     /// The folders have diverged, and the operator must choose.
     Unknown,
@@ -303,7 +303,7 @@ mod tests {
             assert_eq!(decide(&purged, Some(&origin), Some(&own(2, 10, 1000))), Decision::Own, "files are gone");
             let expected = if is_member { Decision::Own } else { Decision::Unknown };
             assert_eq!(decide(&standing(2, 5, 500), Some(&origin), Some(&own(2, 10, 1000))), expected, "a backup");
-            // The operator chose ours although Apache's had other data.
+            // The operator chose our folder although Apache's folder had different data.
             let chosen = Origin { own: OTHER_STATE, ..origin };
             assert_ne!(decide(&later, Some(&chosen), Some(&own(2, 70, 2000))), Decision::Apache);
             // A folder of an earlier release.

@@ -86,7 +86,7 @@ pub struct SnapReader {
     zxid: Zxid,
     /// The caller replays transactions up to this zxid.
     followed_through: Zxid,
-    /// Whether "BenWasHere" ends it.
+    /// Whether the body ends with the signature "BenWasHere".
     is_signed: bool,
     /// The latest zxid of all stats.
     newest: Zxid,
@@ -105,7 +105,7 @@ pub struct SnapReader {
     kept: Vec<u8>,
     /// Bytes needed before parsing can continue.
     wanted: usize,
-    /// Bytes of all records so far.
+    /// Total bytes of the records consumed so far.
     taken: u64,
 }
 
@@ -153,7 +153,8 @@ impl SnapReader {
         }
     }
 
-    /// For a snapshot in a file. Transactions up to `followed_through` follow; znodes that were created later stay.
+    /// Creates a reader for a snapshot file. The caller replays transactions up to `followed_through`. Znodes created
+    /// after that zxid are kept.
     pub fn of_file(options: tree::Options, zxid: Zxid, followed_through: Zxid, limits: Limits) -> Self {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
     }
@@ -202,7 +203,7 @@ impl SnapReader {
                 Step::Taken(len) => {
                     at += len;
                     self.taken += len as u64;
-                    // The shortest thing that can follow is a count.
+                    // The next item needs at least the 4 bytes of a count.
                     self.wanted = 4;
                 }
                 Step::Wants(len) => {

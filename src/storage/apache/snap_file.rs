@@ -138,7 +138,7 @@ impl Sealed<'_> {
         let parts: &[usize] = match rest.len() {
             BOTH.. => &[DIGEST_LEN, LAST_ZXID_LEN],
             DIGEST.. => &[DIGEST_LEN],
-            // A server that keeps no digests writes only this.
+            // A server with digests disabled writes only the last zxid.
             LAST_ZXID => &[LAST_ZXID_LEN],
             // These parts are optional, so a truncated one is ignored.
             _ => &[],

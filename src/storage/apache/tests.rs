@@ -1,5 +1,5 @@
-//! The fixture was made by Apache's own classes: `tests/apache_snapshot`. What we write, they read in
-//! `tests/apache_snapshot.rs`.
+//! Apache's own classes generated the fixture (see `tests/apache_snapshot`). The tests in `tests/apache_snapshot.rs`
+//! check that they can read our output.
 
 use std::fmt::Write;
 
@@ -33,7 +33,7 @@ fn read(bytes: &[u8], zxid: Zxid) -> Result<(Tree, BTreeMap<SessionId, i32>), Sn
     reader.finish()
 }
 
-/// As the Java program tells it.
+/// Formats the state in the same way as the Java program.
 fn text(version: &Version, sessions: &BTreeMap<SessionId, i32>) -> String {
     let mut text = String::new();
     for (session, timeout_ms) in sessions {
@@ -69,7 +69,7 @@ fn text(version: &Version, sessions: &BTreeMap<SessionId, i32>) -> String {
         .expect("to a string");
         lines.push(line);
     }
-    // In the order of the paths, not of the lines.
+    // Sort by path, not by the whole line.
     lines.sort_by_key(|line| line.split(' ').nth(1).unwrap_or_default().to_owned());
     text.extend(lines);
     writeln!(text, "digest {:x}", version.digest()).expect("to a string");
@@ -159,7 +159,7 @@ fn a_snapshot_that_is_cut_short_is_not_taken() {
 
 /// Where the znodes begin in the fixture.
 fn znodes_at() -> usize {
-    // The root: an empty path, and data of no byte.
+    // The root has an empty path and empty data.
     let root = [0, 0, 0, 0, 0, 0, 0, 0, 255, 255, 255, 255, 255, 255, 255, 255];
     BODY.windows(root.len()).position(|window| window == root).expect("there is a root")
 }
@@ -191,7 +191,7 @@ fn hostile_bytes_are_errors() {
     let limits = Limits { record_bytes_max: 1 << 20, body_bytes_max: 5000 };
     let mut bounded = SnapReader::new(options(), ZXID, limits);
     assert_eq!(bounded.push(BODY), Err(SnapError::TooLong(5000)));
-    // A znode without its parent, one that is there twice, and no root.
+    // Three invalid trees: a znode without a parent, a duplicate znode, and a missing root.
     let orphan = BODY.windows(4).position(|window| window == b"/app").expect("it is there");
     assert!(matches!(edit(orphan, b"/apq"), SnapError::NoTree(LoadError::DanglingParent(_))));
     let other = BODY.windows(4).position(|window| window == b"/ttl").expect("it is there");
@@ -202,7 +202,8 @@ fn hostile_bytes_are_errors() {
     assert_eq!(read(&rootless, ZXID).err(), Some(SnapError::NoTree(LoadError::NoRoot)));
 }
 
-/// Every byte set to some others: no panic, and nothing is kept that is longer than what came.
+/// Overwrites bytes throughout the body with several values. The reader must not panic or keep more data than it
+/// received.
 #[test]
 fn any_flipped_byte_ends_in_a_tree_or_an_error() {
     let (mut trees, mut errors, mut waits) = (0, 0, 0);
@@ -228,10 +229,11 @@ fn at_leisure() -> bool {
     !cfg!(debug_assertions)
 }
 
-/// Apache's leader goes on while it writes: what is newer than the packet's zxid comes again as a transaction.
+/// Apache's leader keeps applying transactions while it writes a snapshot. It sends the changes after the packet's zxid
+/// again as transactions.
 #[test]
 fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
-    // As if it had been sent with an older zxid: whatever was created later is left out, with all below it.
+    // Read the body with an older zxid. Znodes created after that zxid are left out, with their subtrees.
     let (mut exact, _) = read(BODY, ZXID).expect("Apache wrote it");
     let before = Zxid(0x1_0000_0020);
     let (mut tree, _) = read(BODY, before).expect("a tree all the same");
@@ -241,7 +243,7 @@ fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
     assert!(tree.view().iter().all(|znode| znode.persisted().czxid <= before));
     assert_eq!(tree.view().zxid(), before);
 
-    // A list that came into the table behind it allows nobody anything, until the transaction that gave it comes again.
+    // A znode whose ACL is missing from the table denies all access until the `setACL` transaction is replayed.
     let mut body = BODY.to_vec();
     let znode = body.windows(6).position(|window| window == b"/empty").expect("it is there");
     body[znode + 6 + 4..znode + 6 + 12].copy_from_slice(&77_i64.to_be_bytes());
@@ -261,7 +263,7 @@ fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
     drop(tree.create_version());
 }
 
-/// Parents come before their children however wide and deep the tree is, and a slice ends anywhere among them.
+/// Parents precede their children in a tree of any width and depth. A slice may end after any znode.
 #[test]
 fn a_wide_and_deep_tree_goes_through() {
     let mut tree = Tree::new(options());

@@ -149,15 +149,16 @@ impl TxnLog {
         }
     }
 
-    /// Moves to the last byte of the invalid record that [`Self::look`] has examined, if its extent is known. Its data
-    /// comes from a client and may look like a record. Returns whether the record was written to its end.
+    /// Moves to the last byte of the invalid record that [`Self::look`] has examined, if its extent is known. The
+    /// record's data must be skipped, because it comes from a client and may look like another record. Returns whether
+    /// the record was written to its end.
     fn skip_bad_record(&mut self) -> bool {
         let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
         let (sum, Some(len)) = decode_head(head) else { return false };
         let rest = &rest[..rest.len().min(len + 1)];
         let is_marked = rest.get(len) == Some(&END);
         if !begins_like_transaction(rest) {
-            // The corruption may include the length, which must not hide later records.
+            // The length may be corrupted too, so skipping by it could miss later records.
             return is_marked;
         }
         let real_len = len_by_checksum(rest, sum);
@@ -227,7 +228,8 @@ impl TxnLog {
         Ok(Found::Record(len))
     }
 
-    /// Returns whether anything but zeros follows. If so, moves [`Self::at`] close to it, but not past the next record's start, which is zeros, too.
+    /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to just before that byte, leaving room for
+    /// the zeros with which a record begins.
     fn has_more(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         const ZEROS_BEFORE: usize = 8;
         loop {
@@ -272,7 +274,7 @@ impl TxnLog {
     }
 }
 
-/// Returns a record's checksum, and its length if that is possible.
+/// Returns a record's checksum, and its length if the length is plausible.
 fn decode_head(head: &[u8; HEAD_LEN]) -> (u64, Option<usize>) {
     let sum = u64::from_be_bytes(*head.first_chunk().expect("12 bytes"));
     let len = i32::from_be_bytes(*head.last_chunk().expect("12 bytes"));
@@ -285,7 +287,8 @@ fn begins_like_transaction(bytes: &[u8]) -> bool {
     TxnHeader::decode(&mut Reader::new(bytes)).is_ok_and(|header| header.zxid > Zxid::ZERO && is_known(header.op))
 }
 
-/// Finds the length of a record whose length field is corrupted: the end marker before which the checksum matches.
+/// Finds the length of a record whose length field is corrupted. Searches for an end marker such that the bytes before
+/// it match the checksum.
 fn len_by_checksum(bytes: &[u8], sum: u64) -> Option<usize> {
     let (mut running, mut summed) = (Adler32::new(), 0);
     (0..bytes.len()).filter(|&at| bytes[at] == END).find(|&at| {

@@ -13,7 +13,7 @@ pub struct SnapWriter {
     lists: std::vec::IntoIter<(AclId, Arc<AclEntry>)>,
     znodes: Descent,
     section: WriteSection,
-    /// Whether "BenWasHere" ends it.
+    /// Whether the body ends with the signature "BenWasHere".
     is_signed: bool,
     /// A path, and the data to write instead of that znode's data.
     replaced: Option<(&'static str, Vec<u8>)>,

@@ -35,7 +35,7 @@ impl Activity {
         self.has_rested
     }
 
-    /// Whether the last frame is so old that no client is likely to wait for the device.
+    /// Whether the last frame is so old that probably no client is waiting for the device.
     pub(super) fn is_idle(&self, now: Instant) -> bool {
         self.appended_at.is_none_or(|at| now.since(at) > IDLE)
     }

@@ -1,4 +1,4 @@
-//! Schedules the one operation that may run next to a frame, and dispatches its completion.
+//! Schedules the one operation that may run concurrently with a frame write, and dispatches its completion.
 
 use std::mem;
 
@@ -129,7 +129,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Starts the most urgent background work. Returns whether more work needs no completion.
+    /// Starts the most urgent background work. Returns whether more work can start without waiting for a completion.
     pub(super) fn do_background(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if let Some(after) = self.controls.barrier()
             && !self.is_appending()
@@ -173,7 +173,7 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
-            // Neither is essential: the marker only helps to detect corruption, and zeros only speed up appends.
+            // Neither write is essential: the marker only helps to detect corruption, and zeros only speed up appends.
             Background::Marker(marker) if is_full => {
                 self.buffers.keep(block);
                 self.marker.complete(&marker);

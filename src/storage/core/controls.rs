@@ -51,7 +51,7 @@ impl LogCore {
         self.controls.0.iter().any(waits) || self.snapshots.is_installing()
     }
 
-    /// Runs the first control command. Returns whether more work needs no completion.
+    /// Runs the first control command. Returns whether more work can start without waiting for a completion.
     pub(super) fn do_control(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if self.sync_log(disk, self.frames.durable.zxid)? {
             return Ok(false);

@@ -13,7 +13,7 @@ use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation, Took};
 use crate::storage::log::format::{FrameLayout, SegmentHeader};
 use crate::storage::log::{Batch, Position};
 
-/// The batches on their way to the disk, and how far the log has come.
+/// The batches waiting to be written, and the log's submitted, durable and synced positions.
 pub(super) struct Frames {
     pub(super) queue: VecDeque<Batch>,
     pub(super) write: FrameWrite,
@@ -103,7 +103,7 @@ impl Frames {
 }
 
 impl LogCore {
-    /// Submits the next frame if nothing holds it up. Returns whether it did.
+    /// Submits the next frame unless it has to wait. Returns whether a frame was submitted.
     pub(super) fn submit_append(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.frames.is_refused() {
             return self.append_again(disk);

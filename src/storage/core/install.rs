@@ -29,7 +29,7 @@ impl LogCore {
         self.close_for_rewrite(disk)?;
         if is_foreign {
             // The current state is more valuable than the one kept earlier. Drop the earlier one before the new log
-            // starts, so that a restart after a power failure keeps the newly obsolete files.
+            // starts, so that a restart after a power failure keeps the files of the current state.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -78,8 +78,8 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
         Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Replaced::NoRoom(error)),
         begun => begun?,
     }
-    // From here on only the snapshot and the new log are valid. There is no rollback if the next steps run out of
-    // space, which even directory updates can.
+    // From here on only the snapshot and the new log are valid. The next steps can run out of space, even for directory
+    // updates, but there is no rollback.
     disk.sync_directory()?;
     let is_void =
         |name: &str| snapshot_zxid(name).is_some() || segment_sequence(name).is_some_and(|other| other != sequence);

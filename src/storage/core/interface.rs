@@ -35,7 +35,7 @@ pub struct Options {
     pub short_segments: Option<ShortSegments>,
 }
 
-/// Segments of a small disk: see [`Options::with_short_segments`].
+/// Segment limits for a disk with little free space. See [`Options::with_short_segments`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShortSegments {
     /// Length of the shortest segment in bytes.
@@ -118,7 +118,7 @@ impl Options {
     /// Maximum bytes wasted at the end of a segment: the next record does not fit, or a split batch needs an extra
     /// header.
     ///
-    /// A record that is longer than usual may leave more unused. Then later batches wait for the segment after the next.
+    /// An unusually long record may leave more space unused. Later batches then wait for the segment after the next.
     pub(super) fn waste_max(&self) -> u64 {
         let usual = self.short_segments.map(|short| FrameLayout::of(short.record_len + RECORD_HEADER_LEN).len);
         (usual.unwrap_or_else(|| self.record_frame_len_max()) + 2 * BLOCK_LEN) as u64
@@ -203,8 +203,8 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The state that a leader's snapshot replaces is kept under these names, which end with [`super::KEPT_SUFFIX`]; comes before
-    /// [`Report::Installed`].
+    /// The state that a leader's snapshot replaces is kept under these names, which end with [`super::KEPT_SUFFIX`].
+    /// This report precedes [`Report::Installed`].
     Kept {
         /// The files.
         files: Vec<String>,
@@ -238,7 +238,7 @@ pub enum Report {
     },
     /// Fatal storage error. Nothing is acknowledged after this report.
     Failed(StorageError),
-    /// Everything that was admitted is durable, and nothing more will be done.
+    /// All admitted batches are durable, and the core has stopped.
     Closed,
 }
 

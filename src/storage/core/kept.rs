@@ -1,10 +1,12 @@
-//! Keeps the files that a leader's snapshot has replaced for a while, in case they are needed after all.
+//! Temporarily keeps the files that a leader's snapshot has replaced, in case an operator needs them.
 //!
-//! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory without the suffix.
-//! Only one state is kept: the oldest, because later ones came from the leader, unless a later one is replaced by an unrelated history. It
-//! is removed when there are two later snapshots or the disk is full. A state that is too large is not kept at all.
+//! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
+//! without the suffix. Only the oldest replaced state is kept, because later states came from the leader. As an
+//! exception, a state that is replaced by an unrelated history is kept instead of the older one. The kept state is
+//! removed after two more snapshots, or when the disk is full. A state that is too large is not kept at all.
 //!
-//! A power failure during the renaming leaves files with and without the suffix. The next start continues with those of the same log.
+//! A power failure during the renaming leaves files with and without the suffix. The next start renames the remaining
+//! files of the same log.
 
 use super::LogCore;
 use crate::ids::Zxid;
@@ -18,10 +20,10 @@ use crate::storage::snapshot::format::snapshot_zxid;
 /// The suffix of kept files.
 pub const KEPT_SUFFIX: &str = ".replaced";
 
-/// A state whose files are larger than this together is not kept.
+/// A state is not kept if the total size of its files exceeds this limit.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
-/// Number of snapshots after the leader's until the kept state is removed.
+/// The kept state is removed once this many snapshots have followed the leader's snapshot.
 const LATER_SNAPSHOTS: usize = 2;
 
 /// Whether the file belongs to a kept, replaced state.
@@ -69,7 +71,7 @@ fn log_of(disk: &mut dyn Disk, name: &str) -> Result<Option<u64>, StorageError> 
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) files: Vec<String>,
-    /// Number of snapshots taken after the leader's.
+    /// Number of snapshots taken after the leader's snapshot.
     later: usize,
 }
 

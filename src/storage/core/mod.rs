@@ -10,9 +10,9 @@
 //! Group commit needs no timer. One frame is in flight at a time, and the batches that arrive meanwhile form the next
 //! frame. That frame is merged and checksummed while the disk is busy, so it can follow immediately.
 //!
-//! At most one background operation runs next to the frame: preallocating or zero-filling a segment, a snapshot slice,
-//! a purge step or a marker write. Under load each frame allows one such slice, so an append never waits for more than
-//! one.
+//! At most one background operation runs concurrently with the frame: preallocating or zero-filling a segment, a
+//! snapshot slice, a purge step or a marker write. Under load each frame allows one such slice, so an append never
+//! waits for more than one.
 //!
 //! Disk space is reserved in advance. [`Report::Room`] gives the cumulative cost up to which batches may be admitted,
 //! and the blocks for them are already allocated. So a full disk is detected before a transaction is accepted. If the
@@ -82,7 +82,7 @@ pub struct LogCore {
     log_id: u64,
     life: Life,
 
-    // The path of an append.
+    // The state of the append path.
     frames: Frames,
     segments: Segments,
     room: Room,
@@ -219,7 +219,7 @@ impl LogCore {
         self.room.allow_retry();
         if self.activity.end_tick(self.is_quiet(), self.is_snapshotting()) {
             self.marker.request_if_newer(self.frames.durable.zxid);
-            // The buffers of both hold megabytes that an idle log does not need. Zero-filling also pays off again.
+            // An idle log does not need these megabytes of buffers. The reset also re-enables zero-filling.
             self.buffers = SpareBuffers::default();
             self.zeroing = Zeroing::new();
         }
@@ -230,7 +230,8 @@ impl LogCore {
         self.frames.is_empty()
     }
 
-    /// Submits the I/O that is ready. Returns `true` if more work needs no completion: call it again before waiting.
+    /// Submits the I/O that is ready. Returns `true` if more work can start without a completion. In that case, call it
+    /// again before waiting.
     pub fn step(&mut self, disk: &mut dyn Disk) -> bool {
         if self.has_ended() {
             return false;

@@ -40,8 +40,8 @@ pub(super) fn begin_segment(
         None => base_frame(log_id, before),
     };
     let name = segment_name(sequence);
-    // Remove the segment preallocated under this number to free space. A power failure may leave either file, neither,
-    // or a partial new one.
+    // To free space, remove the segment preallocated under this number. A power failure may leave the old file, the new
+    // file, neither, or a partial new file.
     remove_if_present(disk, &name)?;
     remove_if_present(disk, NEW_NAME)?;
     disk.sync_directory()?;

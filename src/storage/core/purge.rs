@@ -25,7 +25,8 @@ use crate::storage::log::format::{segment_name, segment_sequence};
 use crate::storage::snapshot::format::{is_damaged, snapshot_name, snapshot_zxid};
 use crate::time::Instant;
 
-/// Bytes freed per step. If more was written meanwhile, that amount is freed, so that disk usage stays bounded.
+/// Bytes freed per step. If more bytes were written since the last step, that amount is freed instead, so that disk
+/// usage stays bounded.
 const PIECE_LEN: u64 = 1 << 20;
 /// Maximum bytes freed per step.
 const PIECE_LEN_MAX: u64 = 8 << 20;
@@ -48,7 +49,7 @@ pub(super) fn is_purged(name: &str) -> bool {
 pub(super) struct Purge {
     /// The log after this zxid is still needed by another server.
     kept_after: Option<Zxid>,
-    /// To be purged.
+    /// Files selected for the purge, but not yet renamed.
     chosen: Vec<String>,
     /// Corrupted snapshots, and segments before a gap left by an interrupted purge. The next purge removes them. By
     /// then enough valid snapshots exist, and the operator has had time to inspect these files.
@@ -97,8 +98,8 @@ impl Purge {
 impl LogCore {
     /// Selects surplus snapshots and the segments that no retained snapshot needs, like Apache's `PurgeTxnLog`.
     ///
-    /// With too few snapshots, the start of the log counts as one. The whole log is then kept, so that recovery has a
-    /// fallback.
+    /// If there are too few snapshots, the start of the log counts as a snapshot. The whole log is then kept, so that
+    /// recovery has a fallback.
     pub(super) fn choose_purge(&mut self) {
         let retained = self.options.snapshots_retained;
         if retained == 0 || self.snapshots.on_disk.len() < retained {
@@ -119,7 +120,8 @@ impl LogCore {
         }
     }
 
-    /// Selects the segments that neither the oldest snapshot nor, up to a size limit, another server needs.
+    /// Selects the segments that the oldest snapshot does not need. Segments that another server needs are kept, up to
+    /// a size limit.
     fn choose_segments(&mut self) {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);

@@ -1,8 +1,8 @@
 //! Retries a frame whose write failed for lack of space although its blocks are preallocated.
 //!
-//! A copy-on-write file system (btrfs) needs new space to overwrite blocks, and may not have it. The frame then stays
-//! first in the queue, and the same write is retried until it succeeds. The frame was not acknowledged, so a failed
-//! write may leave the same as a power failure: nothing, the whole frame, or a torn write.
+//! A copy-on-write file system (btrfs) needs free space to overwrite blocks, and may have none. The frame then stays
+//! first in the queue, and the same write is retried until it succeeds. A failed write has the same possible results as
+//! a power failure: nothing, the whole frame, or a torn write. All are safe, because the frame was not acknowledged.
 //!
 //! First the preallocated next segment is removed, which frees space for the admitted records. From then on, new
 //! records are admitted only while a next segment exists. Zero-filling stops, because space is guaranteed only for
@@ -22,7 +22,7 @@ impl LogCore {
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // A failed preallocation normally frees these files, but no segment is preallocated while the frame waits.
+        // Normally a failed preallocation frees the kept files, but none is attempted while the frame waits.
         self.give_up_kept();
         self.purge_kept();
     }
@@ -69,8 +69,8 @@ impl LogCore {
         Ok(true)
     }
 
-    /// When closing, drops a frame or batch that waits for space, because neither was acknowledged. Returns whether it
-    /// did.
+    /// On close, drops a frame or batch that waits for space. This is safe because it was not acknowledged. Returns
+    /// whether anything was dropped.
     pub(super) fn drop_blocked_writes(&mut self) -> bool {
         let waits = self.frames.is_refused() || self.waits_for_segment();
         let ends = self.is_closing() && !self.room.may_retry() && self.background.is_free() && waits;

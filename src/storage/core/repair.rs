@@ -51,8 +51,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     if let Some(epochs) = log.unsaved_epochs {
         match epochs::save(disk, epochs.into()) {
             Ok(()) => {}
-            // The next start derives the same epochs if the existing files are durable. They must be, because the
-            // log may still have space for transactions of that epoch.
+            // The next start derives the same epochs if the existing files are durable. Sync them now, because the log
+            // may still have space for transactions of that epoch.
             Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
             Err(error) => return Err(error),
         }
@@ -85,8 +85,8 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         } else if log.is_obsolete(&entry.name) {
             void.push(entry);
         } else if let Some(zxid) = damaged {
-            // The snapshot is not needed and must not count as retained. The new name tells the next start, which
-            // may never read the file.
+            // The snapshot is not needed and must not count as retained. The new name marks it as corrupted for the
+            // next start, which may never read the file.
             match disk.rename(&entry.name, &damaged_name(zxid)) {
                 Ok(()) => leftovers.push(damaged_name(zxid)),
                 // No space even for a rename, so only this run knows about the corruption.

@@ -86,13 +86,13 @@ impl Room {
         self.record_failed_allocation();
     }
 
-    /// Continues the accounting of the core that had the directory open before.
+    /// Continues the accounting of the previous core on this directory.
     pub(super) fn continue_from(&mut self, old: &Self) {
         self.consumed = old.consumed;
         self.reported = Reported::default();
     }
 
-    /// Resets the cost and space accounting, as the caller does with its own. No earlier batch is pending, because the
+    /// Resets the cost and space accounting; the caller resets its own too. No earlier batch is pending, because the
     /// caller waits for the report that announces the reset.
     pub(super) fn reset(&mut self) {
         self.consumed = 0;

@@ -16,7 +16,7 @@ use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, Operation};
 use crate::storage::log::Batch;
 use crate::storage::log::format::{FrameLayout, Position, SEGMENT_HEADER_LEN, segment_name};
 
-/// The shortest segment with which a log begins on a full disk.
+/// The minimum length of a log's first segment on a nearly full disk.
 const FIRST_SEGMENT_LEN_MIN: u64 = 256 << 10;
 
 /// The minimum segment length that fits the longest record of this batch.
@@ -63,7 +63,7 @@ pub(super) struct OpenSegment {
     pub(super) file: FileId,
     pub(super) sequence: u64,
     pub(super) len: u64,
-    /// Zeros were written up to here; `len` when there is nothing left to write.
+    /// Zeros were written up to this offset. Equals `len` when no more zeros are needed.
     pub(super) zeroed: u64,
     /// The zeros were synced, or none are to be written.
     pub(super) settled: bool,
@@ -72,7 +72,8 @@ pub(super) struct OpenSegment {
 }
 
 impl OpenSegment {
-    /// A segment from the previous run, which needs no zero-filling. `opened` means in use, not just preallocated.
+    /// Adopts a segment from the previous run, which needs no zero-filling. `opened` is true if the segment is in use,
+    /// not just preallocated.
     pub(super) fn found(file: FileId, sequence: u64, len: u64, opened: bool) -> Self {
         Self { file, sequence, len, zeroed: len, settled: true, opened }
     }
@@ -231,7 +232,7 @@ impl LogCore {
     }
 
     pub(super) fn complete_reserve(&mut self) {
-        // The next step syncs the directory, because it has access to the disk.
+        // This function has no access to the disk, so the next step syncs the directory.
         self.segments.next = match mem::replace(&mut self.segments.next, Next::Absent) {
             Next::Syncing(segment) => Next::Synced(segment),
             other => other,

@@ -25,8 +25,8 @@ use crate::time::Instant;
 /// Bytes written between syncs. This keeps the final sync short if writes are cached.
 const SYNC_EVERY: u64 = 8 << 20;
 
-/// The slice length when installing a snapshot, where no append can be delayed. Recovery reads such a frame in one
-/// piece.
+/// The slice length when installing a snapshot. It can be large, because no appends wait. Recovery reads such a frame
+/// in one piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
 /// The pause between slices while clients write. A log sync also waits for snapshot data in the device cache, and every
@@ -55,7 +55,7 @@ pub(super) struct Snapshots {
     /// A requested snapshot whose file is not created yet.
     waiting: Option<Box<dyn SnapshotSource>>,
     job: Option<SnapshotJob>,
-    /// Bytes of the snapshot that the next frame waits for.
+    /// Bytes that the snapshot must advance before the next frame may be written.
     owed: u64,
 }
 
@@ -151,7 +151,7 @@ enum SnapshotStep {
 }
 
 impl LogCore {
-    /// Runs the next slice of snapshot work. Returns whether more work needs no completion.
+    /// Runs the next slice of snapshot work. Returns whether more work can start without waiting for a completion.
     pub(super) fn do_snapshot(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if let Some(source) = self.snapshots.waiting.take() {
             self.begin_snapshot(disk, source, None)?;
@@ -356,7 +356,7 @@ impl LogCore {
         }
     }
 
-    /// Renames the snapshot to its final name. Returns whether more work needs no completion.
+    /// Renames the snapshot to its final name. Returns whether more work can start without waiting for a completion.
     fn publish(&mut self, disk: &mut dyn Disk, job: SnapshotJob) -> Result<bool, StorageError> {
         let zxid = job.info.zxid;
         match disk.rename(&job.name, &snapshot_name(zxid)) {
@@ -374,7 +374,7 @@ impl LogCore {
         Ok(false)
     }
 
-    /// The snapshot's name is durable.
+    /// Called when the snapshot's final name is durable.
     pub(super) fn complete_publish(&mut self, done: SnapshotDone) {
         if !self.snapshots.on_disk.contains(&done.zxid) {
             self.snapshots.on_disk.push(done.zxid);
@@ -412,7 +412,7 @@ impl LogCore {
 
 /// How a slice of work ended.
 enum Work {
-    /// An operation is in flight, or something else has to come first.
+    /// An operation is in flight, or the snapshot must wait for other work.
     UnderWay,
     /// The next slice can follow at once.
     Again,

@@ -27,7 +27,7 @@ fn options() -> Options {
     }
 }
 
-/// Numbers from 1 on as a snapshot.
+/// A snapshot source whose records are consecutive numbers, starting at 1.
 struct Numbers {
     zxid: Zxid,
     given: i64,
@@ -286,7 +286,7 @@ fn room_that_was_granted_holds_for_batches_of_any_size() {
                 rig.next += 1;
             }
             let batch = builder.finish().expect("some records");
-            // Nothing completes in between: the grant alone must do.
+            // No I/O completes between batches, so the space already granted must suffice.
             rig.core.step(&mut rig.disk);
             while let Some(report) = rig.core.poll_report() {
                 rig.reports.push(report);
@@ -434,7 +434,7 @@ fn a_snapshot_without_room_is_given_up_and_the_log_goes_on() {
     rig.check(10);
 }
 
-/// A power failure can undo a rename that was not synced. The files that it makes obsolete stay until it is durable.
+/// A power failure can undo a rename that was not synced. So obsolete files must stay until the rename is durable.
 #[test]
 fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
     let (mut failed, mut replaced) = (0, 0);
@@ -547,7 +547,7 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
         assert_eq!(zxid.0, 100 * (round + 1) + 10 * round);
     }
     assert_eq!(rig.core.snapshots(), [Zxid(320)]);
-    // Only the last snapshot is left, and the log from there.
+    // Only the last snapshot and the log after it remain.
     let before = rig.disk.files();
     let refused = rig.truncate(319);
     assert!(matches!(refused, Report::TruncateImpossible { to: Zxid(319), .. }), "{refused:?}");
@@ -570,7 +570,8 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
     rig.check(25);
 }
 
-/// Names reach the disk in any order. After a power failure during a truncation, the log is either whole or truncated.
+/// Directory changes become durable in any order. After a power failure during a truncation, the log is either whole or
+/// truncated.
 #[test]
 fn a_power_cut_within_a_cut_leaves_the_log_whole_or_cut() {
     let (to, last) = (40, 300);
@@ -607,7 +608,7 @@ fn a_cut_without_room_is_the_last_word_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
-    // The truncation frees the prepared segment to create its own. Here even that is too little space.
+    // The truncation frees the prepared segment to create a new one. Here the freed space is not enough.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
     assert!(matches!(failed, Report::Failed(StorageError::Disk(DiskError::Full { .. }))), "{failed:?}");

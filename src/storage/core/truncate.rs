@@ -147,7 +147,7 @@ fn check_snapshot(disk: &mut dyn Disk, zxid: Zxid) -> Result<(), StorageError> {
 
 /// The part of the log that survives a truncation.
 struct Surviving {
-    /// The frame boundary at which the log leaves the old segments.
+    /// The frame boundary at which the log ends in the old segments.
     link: Position,
     /// The surviving records after `link`, if the truncation point is inside a frame.
     records: Option<BatchBuilder>,

@@ -38,9 +38,9 @@ struct Prepared {
     chain_before: u32,
     /// The chain after the records up to `end`.
     chain: u32,
-    /// Records up to here carry their CRCs; 0 if none does.
+    /// The records before this offset have their CRCs. 0 if no record has one yet.
     end: usize,
-    /// CRCs of the sectors from the first record on that lie wholly before `end`.
+    /// CRCs of the complete sectors between the first record and `end`.
     sectors: Vec<u32>,
 }
 
@@ -340,7 +340,7 @@ impl RecordWriter<'_> {
 /// Makes the buffer hold at least `len` bytes.
 fn reserve(block: &mut BlockBuf, len: usize) {
     if block.len() < len {
-        // Doubling, so that pushing many records costs a logarithmic number of moves.
+        // Double the size, so that pushing many records needs only a logarithmic number of reallocations.
         block.resize(len.max(block.len() * 2).next_multiple_of(BLOCK_LEN));
     }
 }
@@ -397,14 +397,14 @@ mod tests {
         let mut turn = 0;
         for prepare in [
             Box::new(|batch: &mut Batch| batch.prepare(5)) as Box<dyn FnMut(&mut Batch)>,
-            // The log core prepares only when it has time.
+            // The log core calls `prepare` only when it has spare time.
             Box::new(move |batch| {
                 turn += 1;
                 if turn % 2 == 1 {
                     batch.prepare(5);
                 }
             }),
-            // Prepare for a position at which the batch is not written.
+            // Prepare with a chain value that differs from the one used for sealing.
             Box::new(|batch| batch.prepare(99)),
         ] {
             let (block, after) = merged(prepare);

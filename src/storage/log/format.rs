@@ -141,11 +141,11 @@ pub mod frame_field {
     pub const RECORDS_LEN: usize = BLOCKS + 4;
     /// Number of records.
     pub const RECORDS: usize = RECORDS_LEN + 4;
-    /// Chain before.
+    /// The chain CRC before the first record.
     pub const CHAIN_BEFORE: usize = RECORDS + 4;
-    /// Chain after.
+    /// The chain CRC after the last record.
     pub const CHAIN_AFTER: usize = CHAIN_BEFORE + 4;
-    /// Zxid before.
+    /// Zxid of the last record before this frame.
     pub const ZXID_BEFORE: usize = CHAIN_AFTER + 4;
     /// First zxid.
     pub const ZXID_FIRST: usize = ZXID_BEFORE + 8;
@@ -227,14 +227,14 @@ pub struct Position {
     pub sequence: u64,
     /// Byte offset in the segment, a multiple of the block length.
     pub offset: u64,
-    /// CRC of the last record before.
+    /// CRC of the last record before this position.
     pub chain: u32,
-    /// Zxid of the last record before.
+    /// Zxid of the last record before this position.
     pub zxid: Zxid,
 }
 
 impl Position {
-    /// Before the first record of a log whose history up to `base` is held elsewhere (a snapshot) or empty.
+    /// The position before the first record of a log. The history up to `base` is in a snapshot, or is empty.
     pub fn start(log_id: u64, base: Zxid) -> Self {
         Self { sequence: 0, offset: 0, chain: crc32fast::hash(&log_id.to_be_bytes()), zxid: base }
     }
@@ -262,7 +262,7 @@ pub struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    /// Writes it into the first block of a segment. The block must be zero.
+    /// Writes the header into the first block of a segment. The block must be zero.
     pub fn encode(&self, block: &mut [u8]) {
         use segment_field::*;
         block[MAGIC..VERSION].copy_from_slice(SEGMENT_MAGIC);
@@ -330,7 +330,7 @@ pub struct FrameHeader {
     pub records: u32,
     /// Chain before its first record.
     pub chain_before: u32,
-    /// Chain after its last.
+    /// Chain after its last record.
     pub chain_after: u32,
     /// Zxid before its first record.
     pub zxid_before: Zxid,

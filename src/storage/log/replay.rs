@@ -96,7 +96,7 @@ pub fn read_between(
     Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
 }
 
-/// The log does not reach back to the snapshot (or to the beginning, without one).
+/// The error for a log that does not reach back to the snapshot or, without a snapshot, to the beginning.
 fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     let before = first.previous.zxid;
     let newest =
@@ -122,7 +122,7 @@ pub struct Replay<'a> {
     index: &'a LogIndex,
     next: usize,
     at: Position,
-    /// The next segment, if some of it was read.
+    /// The segment that is partly read, if any.
     open: Option<OpenSegment>,
     from: Zxid,
     /// If set, the replay stops at this record, and [`Self::finish`] must not be used.

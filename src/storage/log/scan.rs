@@ -90,7 +90,7 @@ pub enum FrameCheck<'a> {
         end: u64,
         /// Offset of the first unwritten sector.
         hole: u64,
-        /// It was acknowledged without a sync.
+        /// The frame was acknowledged without a sync.
         unsynced: bool,
     },
     /// Corrupted: neither the intended data nor the previous zeros.
@@ -326,7 +326,7 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
 /// The valid frame headers of this segment found after an offset.
 enum Behind {
     Nothing,
-    /// All of them acknowledged without a sync.
+    /// All of these frames were acknowledged without a sync.
     Unsynced,
     /// The offset of a frame that was synced before it was acknowledged.
     Synced(u64),

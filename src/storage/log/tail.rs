@@ -25,7 +25,8 @@ pub struct LogTail {
     pub end: Position,
     /// Whether appends can continue in the last segment. Otherwise they need a new one.
     pub is_appendable: bool,
-    /// Segments in use that follow each other, oldest first: sequence and the zxid before the first record.
+    /// The consecutive segments in use, oldest first. Each entry holds the sequence number and the zxid before the
+    /// first record.
     pub segments: Vec<(u64, Zxid)>,
     /// Sequence number and length of a preallocated segment that is still all zero.
     pub prepared: Option<(u64, u64)>,
@@ -63,7 +64,7 @@ pub struct TornWrite {
 pub(super) enum LastSegment {
     /// The log has no segment, or the replay has not reached the end of the newest one.
     Unread,
-    /// It has valid frames, followed by this.
+    /// The segment has valid frames, followed by this tail.
     Used(Tail),
     /// The segment of this sequence number has a header but no frame, because its first write was torn.
     TornFirstWrite(u64),

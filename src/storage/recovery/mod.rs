@@ -3,10 +3,12 @@
 //! A corrupted snapshot is skipped only if the log can rebuild the state from an older snapshot or from the beginning.
 //! Otherwise recovery fails with that snapshot's error. Recovery never modifies the directory.
 //!
-//! If the log ends before the newest snapshot, its directory is an older copy (`dataLogDir` on another device, restored backups). The snapshot
-//! held only what was durable in the log, so the server continues from the snapshot. It has lost the writes that it acknowledged after the
-//! snapshot. So the history of a member is in doubt ([`Epochs::in_doubt`]): no election counts its vote until it has a leader's history, or
-//! until all voters have answered, as in an ensemble that was restored as a whole. The same holds for a snapshot without any log.
+//! If the log ends before the newest snapshot, the log directory is an older copy (`dataLogDir` on another device,
+//! restored backups). The snapshot holds only transactions that were durable in the log, so the server continues from
+//! it. Writes that the server acknowledged after the snapshot are lost, so a member's history is in doubt
+//! ([`Epochs::in_doubt`]). Elections ignore its vote until it has received a leader's history, or until all voters have
+//! answered. The second case covers an ensemble that was restored as a whole. A snapshot without any log is handled in
+//! the same way.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.

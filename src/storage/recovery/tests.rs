@@ -28,7 +28,7 @@ fn settle(core: &mut LogCore, disk: &mut SimDisk) {
     }
 }
 
-/// Everything that a client could see.
+/// Lists all state that is visible to a client.
 fn contents(view: &View) -> Vec<String> {
     let mut lines: Vec<String> = view
         .iter()

@@ -15,7 +15,8 @@ pub(super) struct Sparse {
     sectors: Vec<Option<Arc<[u8; SECTOR_LEN]>>>,
 }
 
-/// Splits `len` bytes from `offset` by sector: its number, the range in it, and the range in the bytes.
+/// Splits `len` bytes from `offset` into sectors. Yields each sector's number, the range within that sector, and the
+/// range within the `len` bytes.
 fn pieces(offset: usize, len: usize) -> impl Iterator<Item = (usize, Range<usize>, Range<usize>)> {
     (offset / SECTOR_LEN..(offset + len).div_ceil(SECTOR_LEN)).map(move |sector| {
         let base = sector * SECTOR_LEN;
@@ -90,7 +91,7 @@ impl Sparse {
         })
     }
 
-    /// Copies a sector of `other`, unless it ends after this file.
+    /// Copies a sector from `other`, unless the sector extends past the end of this file.
     pub(super) fn copy_sector(&mut self, other: &Self, sector: usize) {
         let start = sector * SECTOR_LEN;
         let end = (start + SECTOR_LEN).min(other.len);

@@ -20,7 +20,7 @@
 //!     56       payload, zeros to the end of the block
 //! ```
 //!
-//! Payload of the header and of the footer (the footer's counts are what was really written):
+//! Payload of the header and the footer. The footer holds the counts of the records actually written:
 //!
 //! ```text
 //!      0    4  format version
@@ -135,7 +135,7 @@ pub enum FrameKind {
 /// The summary in a snapshot's header and footer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotInfo {
-    /// The version's zxid: the last transaction whose effect is in it.
+    /// The version's zxid: the last transaction that the snapshot includes.
     pub zxid: Zxid,
     /// The version of the digest algorithm (Apache's `DigestCalculator`), or 0 without a digest.
     pub digest_version: u32,

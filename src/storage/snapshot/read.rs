@@ -82,7 +82,7 @@ impl SnapshotReader {
         }
     }
 
-    /// For a file that is already open, header not yet read.
+    /// Creates a reader for an open file, without reading the header.
     pub(crate) fn of_file(name: String, file: FileId, zxid: Zxid) -> Self {
         Self { name, file, judge: SnapshotJudge::new(zxid), ahead: Vec::new(), used: 0, spare: Vec::new() }
     }

@@ -30,8 +30,8 @@ use super::pool::{HUGE_PAGE_LEN, chunk, system};
 /// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
 /// Longer blocks come from the system allocator, which coalesces free memory. That matters when data grows: a million
-/// znodes growing word by word to 512 bytes would leave 16 GB of unused blocks here. With this limit they leave 280
-/// bytes each.
+/// znodes growing word by word to 512 bytes would leave 16 GB of unused blocks here. With this limit, each znode leaves
+/// only 280 unused bytes.
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
 /// Tests get an extra class that no layout maps to.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
@@ -111,7 +111,7 @@ pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
 #[inline]
 pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
     let Some(class) = class_of(layout) else {
-        // SAFETY: such a layout came from the system's allocator; unused, by this function's contract.
+        // SAFETY: blocks of this layout come from the system allocator. The caller guarantees that the block is unused.
         return unsafe { dealloc(block.as_ptr(), layout) };
     };
     let block = block.cast::<Free>();
@@ -294,7 +294,7 @@ mod tests {
                         held.push(Marked::new(len, round as u8));
                         if held.len() > 100 {
                             let one = held.swap_remove(round * 31 % held.len());
-                            // A third is freed here, the others elsewhere.
+                            // This thread frees a third of the blocks and sends the rest to another thread.
                             if round % 3 == 0 { drop(one) } else { sender.send(one).expect("it listens") }
                         }
                     }

@@ -32,7 +32,7 @@ impl<E: Entry> Leaves<E> {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
 
-    /// The seed that it was made with.
+    /// The seed that was passed to `new`.
     pub fn heap_seed(&self) -> u64 {
         self.heap.seed()
     }
@@ -98,7 +98,7 @@ impl<E: Entry> Leaves<E> {
     /// usable after [`Leaves::finish`] has moved its nodes.
     ///
     /// # Panics
-    /// If one of them is in a map already.
+    /// If one of the entries already belongs to a map.
     pub fn take_map(&mut self, places: impl IntoIterator<Item = Range<usize>>, scratch: &mut Scratch) -> Map<E> {
         scratch.0.clear();
         for place in places {

@@ -4,16 +4,16 @@
 //! of the multiply-and-fold family (wyhash, foldhash). Each step masks two 8-byte words, multiplies them to 128 bits,
 //! and folds the halves.
 //!
-//! The family's known weakness is a zero factor, which erases the other factor. An attacker who knows a mask can send
-//! it as the word. foldhash with a *fixed* state masks one word of each pair with a public constant. Here both masks
-//! derive from the secret seed, and the first also includes the running state.
+//! The family's known weakness is a zero factor, which erases the other factor. An attacker who knows a mask can force
+//! a zero factor by sending the mask as input. foldhash with a *fixed* state masks one word of each pair with a public
+//! constant. Here both masks derive from the secret seed, and the first also includes the running state.
 
 /// Odd constants without structure (the first hexadecimal digits of the fraction of pi).
 const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_299f_31d1, 0x082e_fa98_ec4e_6c89];
 
 /// Hashes bytes with a seed. All 64 bits of the result are well mixed.
 ///
-/// The result depends on nothing but the arguments, so a replay walks its maps in the same order.
+/// The result depends only on the arguments, so a replay iterates over its maps in the same order.
 #[inline]
 pub fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
     // Equivalent to `PrefixHasher` but takes fewer instructions, which matters because every request hashes its path.
@@ -28,18 +28,18 @@ pub fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
     finish(state, mask, rest, bytes.len())
 }
 
-/// [`hash_bytes`] of several prefixes of the same bytes, in time proportional to the longest.
+/// Computes [`hash_bytes`] of several prefixes of the same bytes, in time proportional to the longest prefix.
 #[derive(Debug)]
 pub struct PrefixHasher<'a> {
     rest: &'a [u8],
-    /// Bytes before `rest`.
+    /// The number of bytes before `rest`.
     passed: usize,
     mask: u64,
     state: u64,
 }
 
 impl<'a> PrefixHasher<'a> {
-    /// For prefixes of `bytes`.
+    /// Creates a hasher for prefixes of `bytes`.
     #[inline]
     pub fn new(seed: u64, bytes: &'a [u8]) -> Self {
         Self { rest: bytes, passed: 0, mask: fold(seed ^ PI[1], PI[0]), state: fold(seed ^ PI[3], PI[2]) }
@@ -70,7 +70,7 @@ fn finish(mut state: u64, mask: u64, rest: &[u8], length: usize) -> u64 {
     } else {
         (0, 0)
     };
-    // The length keeps "a" and "aa" apart, whose words are equal.
+    // Mixing in the length distinguishes "a" from "aa", which are read as the same words.
     state = fold(a ^ state, b ^ mask.rotate_left(32) ^ length as u64);
     fold(state ^ mask, PI[1])
 }

@@ -5,20 +5,20 @@
 //! (garbage list) of the newest live version before `r`.
 //!
 //! When a version loses its last pin, its bag is emptied. A node that is also visible in the next older live version
-//! (`c <=` its number) moves to that version's bag. All other nodes are freed. ZFS frees the blocks of deleted
-//! snapshots the same way and calls the bags dead lists.
+//! (that version's number is at least `c`) moves to that version's bag. All other nodes are freed. ZFS frees the blocks
+//! of deleted snapshots the same way and calls the bags dead lists.
 //!
 //! ```text
 //!   versions      3 ............... 7 .... 8 .... 9     10 = current, being written
 //!   pinned by     a snapshot        shards that lag
 //!   bags         [c<=3<r<=7]       [c<=7,r=8] ..  [c<=9,r=10]
 //!
-//!   8 loses its last pin: of its bag, the nodes with c <= 7 move to 7, those with c = 8 are freed.
+//!   When 8 loses its last pin, the nodes in its bag with c <= 7 move to 7, and those with c = 8 are freed.
 //! ```
 //!
 //! Invariants:
 //! - a node in the bag of version `v` has `c <= v < r`, and no live version lies in `v < x < r`;
-//! - a node waits in at most one bag, and nothing reachable from a root of the current version waits in any;
+//! - a node is in at most one bag, and a node reachable from a root of the current version is in none;
 //! - a long-lived snapshot therefore retains only the nodes of its own version, not those of later ones;
 //! - of these, it retains only the parts that its reader has not released ([`Pin::give_up`]). A node in a released part
 //!   leaves the bag as if the version were dead.
@@ -37,7 +37,7 @@ use super::node::Node;
 use super::part::{PARTS, Part, Passed};
 use super::pool::Pool;
 
-/// Emptied bags kept for the next versions, so that a cut for each write does not allocate.
+/// The maximum number of emptied bags kept for reuse. Reuse avoids an allocation when every write cuts a version.
 const SPARE_BAGS_MAX: usize = 16;
 
 /// The maximum capacity of a bag kept for reuse. A snapshot's bag can grow to hundreds of thousands of nodes.
@@ -46,9 +46,9 @@ const SPARE_BAG_NODES_MAX: usize = 4096;
 /// The number of the first version that is cut.
 const FIRST_VERSION: u64 = 1;
 
-/// Keeps one version alive: whatever is reachable from its roots stays as it is until the last clone is dropped.
+/// Keeps one version alive. All nodes reachable from its roots stay unchanged until the last clone is dropped.
 ///
-/// May outlive the [`Heap`].
+/// A pin may outlive the [`Heap`].
 #[derive(Clone)]
 pub struct Pin(Arc<Pinned>);
 
@@ -180,7 +180,7 @@ pub struct HeapStats {
 pub struct Heap {
     seed: u64,
     current: u64,
-    /// Ascending by number.
+    /// Sorted by ascending version number.
     versions: VecDeque<Version>,
     spare_bags: Vec<Vec<Node>>,
     graveyard: Arc<Graveyard>,
@@ -362,7 +362,7 @@ impl Heap {
     }
 
     /// # Safety
-    /// Nobody uses the node now or later.
+    /// The node is not in use and is never used again.
     unsafe fn free_retired(&mut self, node: Node) {
         self.stats.retired_nodes -= 1;
         self.stats.retired_bytes -= node.size();
@@ -371,7 +371,7 @@ impl Heap {
     }
 
     /// # Safety
-    /// Nobody uses the node now or later.
+    /// The node is not in use and is never used again.
     unsafe fn free(&mut self, node: Node) {
         self.stats.nodes -= 1;
         self.stats.bytes -= node.size();
@@ -380,7 +380,7 @@ impl Heap {
     }
 
     fn advance(&mut self) {
-        // At a million cuts a second this lasts for half a million years.
+        // At a million cuts per second, the counter overflows only after half a million years.
         self.current += 1;
         self.count_live();
     }

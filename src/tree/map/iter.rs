@@ -9,7 +9,7 @@ use super::node::{Child, DEPTH_MAX, Slot};
 use super::part::{Part, Passed};
 use super::{Entry, Map};
 
-/// The root's own slot, the branches, and a bucket.
+/// The maximum stack depth: one frame for the root's slot, one per branch level, and one for a bucket.
 const FRAMES_MAX: usize = 1 + DEPTH_MAX + 1;
 
 /// A position between two entries of a map. With any other map or version it refers to an arbitrary position.
@@ -36,7 +36,7 @@ pub struct Iter<'a, E> {
 
 // SAFETY: an `Iter` is a shared borrow of a map, which is Sync.
 unsafe impl<E: Entry> Send for Iter<'_, E> {}
-// SAFETY: as above; sharing an `Iter` gives nothing but copies of it.
+// SAFETY: as above; a shared reference to an `Iter` only allows copying it.
 unsafe impl<E: Entry> Sync for Iter<'_, E> {}
 
 impl<'a, E: Entry> Iter<'a, E> {
@@ -105,7 +105,7 @@ impl<'a, E: Entry> Iter<'a, E> {
         self.depth += 1;
     }
 
-    /// Goes down into a branch or a bucket; false for anything else.
+    /// Descends into a branch or a bucket. Returns false for any other kind of slot.
     fn enter(&mut self, slot: Slot) -> bool {
         match slot.child() {
             // SAFETY: reachable from the root of a map borrowed for 'a, so alive and immutable for 'a.

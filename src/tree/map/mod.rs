@@ -197,8 +197,8 @@ impl<E: Entry> Map<E> {
         Iter::from(self, cursor)
     }
 
-    /// Another handle on the same root: for the version that is being cut, or for an entry that is being cloned.
-    /// See the module's rules.
+    /// Returns a second handle to the same root, for a version that is being cut or an entry that is being cloned. See
+    /// the rules in the module documentation.
     pub(in crate::tree) fn share(&self) -> Self {
         Self { root: self.root, len: self.len, entries: PhantomData }
     }
@@ -219,7 +219,7 @@ impl<E: Entry> Map<E> {
                 return true;
             }
             KeyPosition::Shared(leaf, place) => {
-                // SAFETY: in this map, so alive.
+                // SAFETY: the leaf is in this map, so it is alive.
                 refuse_nested(unsafe { &leaf.as_ref().entry });
                 // SAFETY: the leaf is in this map, and the new leaf replaces the only reference to it.
                 unsafe { self.replace(heap, trail, leaf, place, entry, hash) };
@@ -232,7 +232,7 @@ impl<E: Entry> Map<E> {
             KeyPosition::OtherLeaf(other) => {
                 let new = heap.new_leaf(entry, hash);
                 let bucket = heap.new_bucket(&[other, new], 2);
-                // SAFETY: just made.
+                // SAFETY: the bucket was just allocated.
                 self.put(heap, trail, unsafe { Slot::bucket(bucket) });
             }
             KeyPosition::OtherBucket(bucket) => {
@@ -276,7 +276,7 @@ impl<E: Entry> Map<E> {
         let leaf = match self.find(heap.current(), &mut trail, hash, key) {
             KeyPosition::Own(leaf, _) => leaf,
             KeyPosition::Shared(leaf, place) => {
-                // SAFETY: in this map, so alive.
+                // SAFETY: the leaf is in this map, so it is alive.
                 let clone = unsafe { leaf.as_ref() }.entry.clone();
                 // SAFETY: the leaf is in this map, and the clone's leaf replaces the only reference to it. The clone
                 // shares the nested maps, so they are not retired.
@@ -389,7 +389,7 @@ impl<E: Entry> Map<E> {
         self.root = new;
     }
 
-    /// As [`Map::put`], after a removal: also joins branches that have become small into buckets.
+    /// Like [`Map::put`], but for a removal: also joins branches that have become small into buckets.
     fn put_less(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: as in `put`; a joined branch is retired, and its leaves move to the bucket that replaces it.
@@ -413,7 +413,7 @@ impl<E: Entry> Map<E> {
         self.root = new;
     }
 
-    /// Adds a leaf of a new key to a bucket, or splits it.
+    /// Adds the leaf of a new key to a bucket. Splits the bucket if it grows too large.
     ///
     /// # Safety
     /// The trail leads to the bucket.
@@ -477,9 +477,9 @@ impl Heap {
     /// Removes the leaf at `index` from a bucket of two or more leaves in `part`. Returns the replacement slot.
     ///
     /// # Safety
-    /// The bucket is alive and in a map of the writer, where the result takes its place.
+    /// The bucket is alive and in one of the writer's maps. The caller must replace the bucket with the result.
     unsafe fn without(&mut self, bucket: Bucket, index: usize, part: Part) -> Slot {
-        // SAFETY: alive, by this function's contract; written only if writer-owned.
+        // SAFETY: the caller guarantees that the bucket is alive. It is written only if it is writer-owned.
         unsafe {
             let slots = bucket.slots();
             if slots.len() == 2 {
@@ -529,7 +529,7 @@ impl Heap {
     /// Merges the children of a branch into one slot. They must hold `weight` leaves in total and include no branch.
     ///
     /// # Safety
-    /// The children are alive, and the result takes the place of their branch in a map of the writer.
+    /// The children are alive. The caller must replace their branch, in one of the writer's maps, with the result.
     unsafe fn join(&mut self, children: &[Slot; FANOUT], weight: usize) -> Slot {
         let mut leaves = [Slot::EMPTY; BUCKET_JOIN];
         let mut count = 0;
@@ -540,7 +540,8 @@ impl Heap {
                     leaves[count] = child;
                     count += 1;
                 }
-                // SAFETY: alive, by this function's contract; its leaves move, so only the bucket itself is retired.
+                // SAFETY: the caller guarantees that the bucket is alive. Its leaves move, so only the bucket is
+                // retired.
                 Child::Bucket(bucket) => unsafe {
                     let slots = bucket.slots();
                     leaves[count..count + slots.len()].copy_from_slice(slots);
@@ -554,7 +555,7 @@ impl Heap {
         match leaves[..count] {
             [] => Slot::EMPTY,
             [leaf] => leaf,
-            // SAFETY: just made.
+            // SAFETY: the bucket was just allocated.
             _ => unsafe { Slot::bucket(self.new_bucket(&leaves[..count], count)) },
         }
     }
@@ -665,7 +666,7 @@ unsafe fn find<E: Entry>(bucket: Bucket, tag: u16, key: &E::Key) -> Option<(usiz
     None
 }
 
-/// The branches from the root down to a place, each with the index taken.
+/// The branches on the path from the root to a slot, each with the index of the child that was followed.
 struct Trail {
     steps: [(NonNull<Branch>, usize); DEPTH_MAX],
     depth: usize,

@@ -6,10 +6,10 @@
 //!          |   extra    |        address           |kind|     empty = all zero
 //!          +------------+--------------------------+----+
 //!             leaf: 16 bits of the key's hash (a lookup that misses does not touch the leaf)
-//!             bucket: its length, at most 0xffff (a removal sees from the branch alone whether to join)
+//!             bucket: its length, at most 0xffff (a removal can decide whether to join from the branch alone)
 //!
-//!   branch   version | slot x 16                    indexed by four bits of the hash a level
-//!   bucket   version | len, cap | leaf slot x cap   up to BUCKET_SPLIT leaves in no order, found by their 16 bits
+//!   branch   version | slot x 16                    indexed by four bits of the hash per level
+//!   bucket   version | len, cap | leaf slot x cap   up to BUCKET_SPLIT unordered leaves, found by their 16 hash bits
 //!   leaf     version | entry
 //! ```
 //!
@@ -29,8 +29,8 @@ use super::part::Part;
 use super::pool::Pool;
 
 const FANOUT_BITS: u32 = FANOUT.trailing_zeros();
-/// Levels of branches: 48 bits of the hash. The other 16 are the tag. Keys that agree in all 48 share one bucket, which
-/// then grows beyond [`BUCKET_SPLIT`].
+/// The maximum number of branch levels. They use 48 bits of the hash, and the other 16 are the tag. Keys that agree in
+/// all 48 bits share one bucket, which then grows beyond [`BUCKET_SPLIT`].
 pub(super) const DEPTH_MAX: usize = (u64::BITS - TAG_BITS) as usize / FANOUT_BITS as usize;
 /// A bucket that would grow beyond this many leaves becomes a branch.
 pub(super) const BUCKET_SPLIT: usize = 30;
@@ -52,7 +52,7 @@ const _: () = assert!(FANOUT.is_power_of_two() && DEPTH_MAX == 12);
 const _: () = assert!(size_of::<Branch>() == BRANCH_LEN && size_of::<BucketHead>() == 16);
 const _: () = assert!(align_of::<Branch>() > KIND_MASK && align_of::<BucketHead>() > KIND_MASK);
 
-/// Which child of a branch at `depth` a hash goes to.
+/// The index of the child that a hash selects in a branch at `depth`.
 #[inline(always)]
 pub(super) fn digit(hash: u64, depth: usize) -> usize {
     (hash >> (depth as u32 * FANOUT_BITS)) as usize % FANOUT
@@ -129,7 +129,7 @@ impl Slot {
         }
     }
 
-    /// The tag of a leaf, the length of a bucket.
+    /// The tag if the slot points to a leaf, or the length if it points to a bucket.
     #[inline(always)]
     pub(super) fn extra(self) -> u16 {
         (self.0.addr() >> TAG_SHIFT) as u16
@@ -148,11 +148,11 @@ impl Slot {
     /// The leaf that this slot points to.
     ///
     /// # Safety
-    /// The slot is that of a leaf of `E`.
+    /// The slot points to a leaf of `E`.
     #[inline(always)]
     pub(super) unsafe fn as_leaf<E>(self) -> NonNull<Leaf<E>> {
         debug_assert!(self.0.addr() & KIND_MASK == LEAF);
-        // SAFETY: a leaf's slot holds the address of a node, which is not null; masking leaves that address.
+        // SAFETY: a leaf's slot holds the non-null address of a node, and masking recovers that address.
         unsafe { NonNull::new_unchecked(self.0.map_addr(|address| address & ADDRESS_MASK)) }.cast()
     }
 }
@@ -186,7 +186,7 @@ pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
     /// Allocates a bucket for at least `cap` leaves. There are few sizes, so freed buckets are easy to reuse. The sizes
-    /// split into znodes (104 bytes) and names (16 bytes) without a remainder.
+    /// are chosen so that a freed bucket splits into znodes (104 bytes) and names (16 bytes) without a remainder.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // Only hash collisions need larger buckets.
@@ -307,7 +307,7 @@ impl<E> Leaf<E> {
 /// The vtable of a type-erased node.
 pub(super) struct Kind {
     layout: unsafe fn(NonNull<u8>) -> Layout,
-    /// Drops what the node owns besides its memory.
+    /// Drops the node's contents, but does not free the node's memory.
     drop: Option<unsafe fn(NonNull<u8>)>,
 }
 
@@ -325,7 +325,7 @@ impl Kind {
         impl<E: Entry> Of<E> {
             const KIND: &'static Kind = &Kind {
                 layout: |_| Layout::new::<Leaf<E>>(),
-                // SAFETY: by the contract of `Node`, called once, with a leaf of `E` whose entry nobody uses any more.
+                // SAFETY: `Node` calls this only once, with a leaf of `E` whose entry is no longer in use.
                 drop: Some(|node| unsafe { ptr::drop_in_place(&raw mut (*node.cast::<Leaf<E>>().as_ptr()).entry) }),
             };
         }
@@ -387,7 +387,7 @@ impl Node {
         unsafe { self.address().cast::<u64>().read() }
     }
 
-    /// Bytes of the node itself, without what its entry points to.
+    /// The size of the node in bytes, excluding the data that its entry points to.
     pub(super) fn size(self) -> usize {
         // SAFETY: alive and of this kind by the type's invariant.
         unsafe { (self.kind.layout)(self.address()) }.size()
@@ -396,10 +396,10 @@ impl Node {
     /// Frees the node (a leaf's entry is dropped), but nothing below it.
     ///
     /// # Safety
-    /// Its memory came from `pool`, and nobody uses the node now or later: neither a reader nor another `Node`.
+    /// The node's memory came from `pool`. No reader and no other `Node` uses the node now or later.
     pub(super) unsafe fn free(self, pool: &mut Pool) {
-        // SAFETY: alive and of this kind by the type's invariant, and the last use by this function's contract; `layout`
-        // is the one it was allocated with.
+        // SAFETY: by the type's invariant, the node is alive and of this kind. The caller guarantees that this is its
+        // last use. The node was allocated with `layout`.
         unsafe {
             let address = self.address();
             let layout = (self.kind.layout)(address);

@@ -1,9 +1,9 @@
 //! Divides a map into parts that a single-pass reader can release one by one.
 //!
 //! A version retains all its nodes while it has a reader. A snapshot reads each entry once over many seconds, while
-//! clients replace thousands of entries per second. Entries that it has already written would waste memory. So the
-//! snapshot releases the parts it has passed ([`Pin::give_up`](super::Pin::give_up)), and [`Heap`](super::Heap) frees
-//! them early.
+//! clients replace thousands of entries per second. Retaining the entries that the snapshot has already written would
+//! waste memory. So the snapshot releases the parts it has passed ([`Pin::give_up`](super::Pin::give_up)), and
+//! [`Heap`](super::Heap) frees them early.
 //!
 //! A part holds all nodes whose hashes start with the same two digits. Parts are numbered in walk order:
 //!

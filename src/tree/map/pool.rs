@@ -26,7 +26,7 @@ const CLASSES: usize = POOLED_MAX / STEP + 1;
 /// Chunks grow with the pool within these limits, so a small tree uses little memory and a large one has few chunks.
 const CHUNK_LEN_MIN: usize = 16 << 10;
 const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
-/// Of x86-64, and of AArch64 with pages of 4 KiB.
+/// The huge page size on x86-64, and on AArch64 with 4 KiB base pages.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
 /// Branch-sized blocks are never split. A growing tree needs more and more branches, and each batch of writes allocates
@@ -41,7 +41,7 @@ struct Free {
 }
 
 pub(super) struct Pool {
-    /// By length in steps.
+    /// The free lists, indexed by block length in steps.
     free: [*mut Free; CLASSES],
     /// A bit for each list that is not empty.
     non_empty: u64,
@@ -72,7 +72,7 @@ impl Pool {
         }
     }
 
-    /// The free list of a layout; none if the system's allocator serves it.
+    /// The index of the free list for a layout. `None` if the system allocator serves the layout.
     #[inline(always)]
     fn class(layout: Layout) -> Option<usize> {
         (layout.size() <= POOLED_MAX && layout.align() <= STEP).then(|| layout.size().div_ceil(STEP))
@@ -87,7 +87,7 @@ impl Pool {
         };
         let larger = (self.non_empty & !(WHOLE & !(1 << class))) >> class;
         if larger != 0 {
-            // Nearly always an exact fit.
+            // The block is nearly always an exact fit.
             let from = class + larger.trailing_zeros() as usize;
             let block = self.pop(from);
             if from > class {
@@ -110,11 +110,12 @@ impl Pool {
     /// Releases a node's memory.
     ///
     /// # Safety
-    /// It came from `allocate` of this pool with this layout, and nobody uses it any more.
+    /// The node came from this pool's `allocate` with this layout, and is no longer in use.
     #[inline]
     pub(super) unsafe fn free(&mut self, node: NonNull<u8>, layout: Layout) {
         let Some(class) = Self::class(layout) else {
-            // SAFETY: such a layout came from the system's allocator; unused, by this function's contract.
+            // SAFETY: nodes of this layout come from the system allocator. The caller guarantees that the node is
+            // unused.
             unsafe { dealloc(node.as_ptr(), layout) };
             return;
         };
@@ -241,7 +242,7 @@ mod tests {
             // SAFETY: from this pool with this layout, and not used again.
             unsafe { pool.free(block, layout(272)) };
         }
-        // 34 steps are 11 times 3, and 1 left over.
+        // Each freed block of 34 steps splits into 11 blocks of 3 steps, with 1 step left over.
         let mut small: Vec<_> = (0..11_000).map(|_| pool.allocate(layout(24)).addr().get()).collect();
         assert_eq!((pool.chunks_len, pool.rest), taken, "fresh memory was taken");
         small.sort_unstable();
@@ -263,7 +264,7 @@ mod tests {
             held.push((block, layout, mark));
             if round % 3 != 0 || held.len() > 500 {
                 let (block, layout, mark) = held.swap_remove(round * 31 % held.len());
-                // SAFETY: held until now, and written in full.
+                // SAFETY: the block is still allocated and fully initialized.
                 let bytes = unsafe { std::slice::from_raw_parts(block.as_ptr(), layout.size()) };
                 assert!(bytes.iter().all(|&byte| byte == mark), "another block was written over this one");
                 // SAFETY: from this pool with this layout, and not used again.
@@ -284,7 +285,7 @@ mod tests {
             held.push((block, layout, round as u8));
         }
         for &(block, layout, mark) in &held[before..] {
-            // SAFETY: held until now, and written in full.
+            // SAFETY: the block is still allocated and fully initialized.
             let bytes = unsafe { std::slice::from_raw_parts(block.as_ptr(), layout.size()) };
             assert!(bytes.iter().all(|&byte| byte == mark), "another block was written over this one");
         }

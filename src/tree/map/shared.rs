@@ -106,7 +106,7 @@ impl Deref for SharedBytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        // SAFETY: the `len` bytes are initialized, and immutable while they have several owners or a borrowed one.
+        // SAFETY: the `len` bytes are initialized. They cannot change while they are shared or their owner is borrowed.
         unsafe { NonNull::slice_from_raw_parts(self.bytes, self.len as usize).as_ref() }
     }
 }

@@ -11,7 +11,7 @@ use super::*;
 mod bulk;
 mod parts;
 
-/// A small generator (xorshift64*), so that a failure is replayed by its seed.
+/// A small random number generator (xorshift64*). Its seed reproduces a failure.
 struct Random(u64);
 
 impl Random {
@@ -31,7 +31,7 @@ impl Random {
     }
 }
 
-/// Counts the entries that exist, to see that each one made is dropped once.
+/// Counts the live entries, to check that each entry is dropped exactly once.
 struct Token(Arc<AtomicU64>);
 
 impl Token {
@@ -53,11 +53,11 @@ impl Drop for Token {
     }
 }
 
-/// How well the test's keys are hashed.
+/// Hash mode with well-distributed hashes.
 const GOOD: u8 = 0;
-/// All 48 bits of the levels collide for many keys, and so do some tags: buckets that cannot be split.
+/// Hash mode in which many keys share all 48 level bits, and some also their tag. Their buckets cannot be split.
 const COLLIDING: u8 = 1;
-/// Keys differ only in the last level: the deepest tries.
+/// Hash mode in which keys differ only in the last level. This produces the deepest tries.
 const DEEP: u8 = 2;
 
 fn spoil<const HASH: u8>(hash: u64) -> u64 {
@@ -68,7 +68,7 @@ fn spoil<const HASH: u8>(hash: u64) -> u64 {
     }
 }
 
-/// As a child's name in its parent.
+/// A test entry that imitates a child's name in its parent's child map.
 #[derive(Clone)]
 struct Name<const HASH: u8> {
     name: u64,
@@ -92,7 +92,7 @@ impl<const HASH: u8> Entry for Name<HASH> {
     }
 }
 
-/// As a znode: a path, a value with its checksum, and the names of its children.
+/// A test entry that imitates a znode: a path, a value with its checksum, and the names of its children.
 struct Item<const HASH: u8> {
     path: Arc<str>,
     value: u64,
@@ -149,7 +149,7 @@ fn name<const HASH: u8>(count: &Arc<AtomicU64>, name: u64) -> Name<HASH> {
 
 type Model = BTreeMap<String, (u64, BTreeSet<u64>)>;
 
-/// Checks every rule of a trie's shape below a slot; adds its nodes, and gives the number of its leaves.
+/// Checks all shape invariants of the trie below a slot. Adds its nodes to `nodes` and returns the number of leaves.
 fn check_shape<E: Entry>(
     slot: Slot,
     hash_seed: u64,
@@ -210,7 +210,7 @@ fn check_item<const HASH: u8>(item: &Item<HASH>, seed: u64, nodes: &mut BTreeSet
     assert_eq!(names, item.names.len());
 }
 
-/// A map is its model, in every way one can look at it.
+/// Asserts that a map matches its model, through every read method.
 fn check_map<const HASH: u8>(map: &Map<Item<HASH>>, seed: u64, model: &Model, nodes: &mut BTreeSet<usize>) {
     assert_eq!(map.len(), model.len());
     assert_eq!(map.is_empty(), model.is_empty());
@@ -234,7 +234,7 @@ struct Held<const HASH: u8> {
     model: Model,
 }
 
-/// The writer, its model, and versions held.
+/// The writer's state, its model, and the pinned versions.
 struct World<const HASH: u8> {
     heap: Heap,
     map: Map<Item<HASH>>,
@@ -242,7 +242,8 @@ struct World<const HASH: u8> {
     held: Vec<Held<HASH>>,
     count: Arc<AtomicU64>,
     random: Random,
-    /// Versions that a rewind left behind and that are still held: then a node may be kept longer than needed.
+    /// Versions that a rewind abandoned but that are still pinned. While any exist, nodes may be kept longer than
+    /// needed.
     abandoned: Vec<Pin>,
 }
 
@@ -314,7 +315,7 @@ impl<const HASH: u8> World<HASH> {
     fn rewind(&mut self, to: usize, keep_newer: bool) {
         let newer = self.held.split_off(to + 1);
         if keep_newer {
-            // Held on, and never rewound to again.
+            // The newer versions stay pinned, but are never a rewind target again.
             self.abandoned.extend(newer.into_iter().map(|held| held.pin));
         }
         let held = &self.held[to];
@@ -323,7 +324,7 @@ impl<const HASH: u8> World<HASH> {
         self.model = held.model.clone();
     }
 
-    /// Everything is as it should be, and nothing is kept that no one needs.
+    /// Checks all versions against their models, and checks that the heap keeps no unreachable nodes.
     fn check(&mut self) {
         self.heap.reclaim();
         let mut nodes = BTreeSet::new();
@@ -342,7 +343,7 @@ impl<const HASH: u8> World<HASH> {
         }
     }
 
-    /// Drops all; nothing may be left.
+    /// Drops the map and all versions, and checks that nothing leaks.
     fn end(mut self) {
         self.map.clear(&mut self.heap);
         self.held.clear();
@@ -437,7 +438,7 @@ fn a_version_does_not_change_while_the_map_grows_and_shrinks() {
             world.heap.reclaim();
         }
         if i % (n / 8) == 1 || i + 40 > n {
-            // Small maps again, in particular: branches that have become small are buckets.
+            // Check the shape as the map shrinks. In particular, small branches must have become buckets.
             let mut each = |item: &Item<GOOD>, nodes: &mut BTreeSet<usize>| check_item(item, world.heap.seed(), nodes);
             let nodes = &mut BTreeSet::new();
             let left = check_shape(world.map.root, world.heap.seed(), 0, 0, u64::MAX, nodes, &mut each);
@@ -471,7 +472,8 @@ fn edits_within_a_version_copy_each_node_once() {
     world.end();
 }
 
-/// The point of bags by version: one old snapshot keeps its own nodes, and none of those that came and went since.
+/// This is why each version has its own bag. An old snapshot retains its own nodes, but not those that were created and
+/// retired after it.
 #[test]
 fn an_old_version_keeps_nothing_of_what_came_after() {
     let mut world = World::<GOOD>::new(3);
@@ -517,7 +519,7 @@ fn a_walk_in_slices_is_the_whole_walk() {
             assert!(slices.len() <= whole.len(), "a walk without end");
         }
         assert_eq!(whole, slices);
-        // A cursor of another map is useless but harmless.
+        // Using a cursor from another map gives arbitrary results, but is safe.
         let other = Map::<Item<GOOD>>::new();
         assert_eq!(other.iter_from(&cursor).count(), 0);
         world.end();
@@ -617,7 +619,7 @@ fn a_dropped_heap_frees_what_nobody_reads() {
 #[cfg_attr(miri, ignore = "it leaks, as it should")]
 fn a_map_that_was_not_cleared_can_still_be_read() {
     let mut world = World::<GOOD>::new(8);
-    // More than an allocator keeps to itself when it is given back.
+    // Use enough memory that the allocator would return it to the system if it were freed.
     (0..40_000).for_each(|_| world.edit(40_000));
     let World { heap, map, model, .. } = world;
     let seed = heap.seed();
@@ -634,7 +636,7 @@ fn rewind_twice_with_newer_versions_still_read() {
         world.cut();
     }
     edit(&mut world);
-    // Versions 5 and 6 are still read by someone, and must stay what they are.
+    // Versions 5 and 6 still have a reader, so they must not change.
     let read: Vec<_> = world.held[4..]
         .iter()
         .map(|held| Held { map: held.map.share(), pin: held.pin.clone(), model: held.model.clone() })
@@ -693,7 +695,7 @@ fn insert_refuses_to_replace_an_entry_with_nested_maps() {
 /// The newest version, its pin, and the sum of its checksums.
 type Newest = (Map<Item<GOOD>>, Pin, u64);
 
-/// Only `try_lock`: the thread sanitizer sees what is compiled with the test, not the waiting inside std.
+/// Uses only `try_lock`, because the thread sanitizer instruments the test's code but not the blocking code in std.
 fn lock_newest(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
     loop {
         if let Ok(guard) = newest.try_lock() {
@@ -728,7 +730,7 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
         assert_eq!(entries, map.len());
         assert_eq!(seen, sum, "a version changed under its reader");
         walks += 1;
-        // Now the writer may free what was read here; only the pin's count tells it so, until the next lock.
+        // The writer may now free these nodes. Until the next lock, only the pin's count synchronizes with it.
         drop(pin);
         thread::yield_now();
     }
@@ -796,7 +798,7 @@ fn readers_on_other_threads() {
     assert_eq!(count.load(Ordering::Relaxed), 0, "entries that were never dropped");
 }
 
-/// As a shard gets them: versions through a channel, the writer ending first.
+/// A reader receives versions through a channel, as a shard does. The writer exits before the reader.
 #[test]
 fn versions_through_a_channel_after_the_writer_has_gone() {
     let (send, receive) = mpsc::sync_channel::<(Map<Item<GOOD>>, Pin)>(64);

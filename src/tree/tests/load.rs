@@ -45,13 +45,13 @@ fn grown() -> Tree {
     tree
 }
 
-/// What of a znode can be seen, and in which order.
+/// The path and the child names of each znode, in iteration order.
 fn walk(view: &View) -> Vec<(String, Vec<String>)> {
     let children = |znode: &Znode| znode.children().map(str::to_owned).collect();
     view.iter().map(|znode| (znode.path().to_string(), children(znode))).collect()
 }
 
-/// Enters a view's lists, and gives their numbers in the loader by those in the view.
+/// Inserts a view's ACLs into the loader. Returns a map from the view's ACL ids to the loader's.
 fn enter_lists(view: &View, loader: &mut Loader) -> BTreeMap<AclId, AclId> {
     let listed = view.acls().map(|(id, entry)| (id, loader.insert_acl(&entry.list)));
     listed.chain([(AclId::OPEN, AclId::OPEN)]).collect()
@@ -84,7 +84,7 @@ fn in_parts_it_is_the_same_tree() {
             }
             assert_eq!(made.iter().map(Part::len).sum::<usize>(), paths.len());
             made.into_iter().for_each(|part| loader.insert_part(part).expect("its lists are known"));
-            // On two threads either may be done first.
+            // With two threads, either closure may finish first.
             let loaded = loader.finish_load_by(view.zxid(), &|one, other| {
                 if parts == 2 {
                     one();

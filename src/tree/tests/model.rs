@@ -39,7 +39,7 @@ impl Model {
         model
     }
 
-    /// All below a path, at any depth.
+    /// The paths of all descendants of `path`.
     fn below(&self, path: &str) -> Vec<String> {
         let prefix = if path == "/" { "/".into() } else { format!("{path}/") };
         self.nodes.keys().filter(|other| other.len() > prefix.len() && other.starts_with(&prefix)).cloned().collect()
@@ -226,7 +226,7 @@ impl Random {
         &all[self.below(all.len() as u64) as usize]
     }
 
-    /// Few names, so that transactions meet; quotas on some of them.
+    /// A random path. It uses few names, so that transactions often affect the same znodes. Some paths are quota paths.
     fn path(&mut self) -> String {
         if self.below(12) == 0 {
             let (subject, name) = (*self.one_of(&["/0", "/0/1", "/1"]), *self.one_of(&["", "/zookeeper_limits"]));
@@ -281,12 +281,12 @@ impl Random {
     }
 }
 
-/// A version, and what it has to be for ever.
+/// A retained version and its expected contents, which must never change.
 struct Held {
     version: Version,
     model: Model,
     cut_at: u64,
-    /// The tree was rewound to before it.
+    /// The tree was rewound to an older version than this one.
     is_left_behind: bool,
 }
 
@@ -297,7 +297,8 @@ impl Held {
     }
 }
 
-/// Gives how many steps went well while there was a quota with usage, to see that the dice reach that far.
+/// Returns the number of successful steps during which a quota with usage existed. The caller uses this to check that
+/// the random transactions exercise quotas.
 fn run(seed: u64, steps: u64) -> u64 {
     let mut steps_with_quota = 0;
     let mut random = Random(seed);
@@ -305,7 +306,7 @@ fn run(seed: u64, steps: u64) -> u64 {
     let mut held: Vec<Held> = Vec::new();
     let mut zxid = 0;
     for step in 0..steps {
-        // Now and then from the past, as in a replay over a fuzzy snapshot.
+        // Occasionally use an old zxid, as in a replay over a fuzzy snapshot.
         zxid += 1;
         let at = if random.below(10) == 0 { 1 + random.below(zxid) as i64 } else { zxid as i64 };
         let (op, txn) = random.txn(false);

@@ -11,7 +11,7 @@ const TXNS: &[u8] = include_bytes!("apache/txns");
 const STATE: &str = include_str!("apache/state");
 const WORDS: &str = include_str!("apache/words");
 
-/// The records of an Apache log: a header of 16 bytes, then a checksum, a length, a record and 'B' for each.
+/// Parses the records of an Apache log. After a 16-byte header, each entry has a checksum, a length, a record and 'B'.
 fn records() -> Vec<TxnRecord<'static>> {
     let mut reader = Reader::new(TXNS);
     assert_eq!(reader.bytes(16).expect("a header")[..4], *b"ZKLG");
@@ -89,7 +89,7 @@ fn each_znode_is_as_apaches_clients_saw_it() {
         let data: Option<String> = znode.data().map(|data| data.iter().map(|byte| format!("{byte:02x}")).collect());
         assert_eq!(json["data"].as_str(), data.as_deref(), "data of {path}");
         let stat = znode.stat();
-        // In the order of ZooKeeper's Stat.
+        // The fields are in the order of ZooKeeper's Stat.
         let numbers = [
             stat.czxid.0,
             stat.mzxid.0,
@@ -116,7 +116,7 @@ fn each_znode_is_as_apaches_clients_saw_it() {
     let count = |name: &str| counts[name].parse::<usize>().expect("a number");
     assert_eq!(count("zk_znode_count"), view.node_count());
     assert_eq!(count("zk_ephemerals_count"), view.ephemeral_count());
-    // Until it restarts, Apache counts a quota's usage data with the length that it had when its znode was created.
+    // Until it restarts, Apache's data size counts a quota's stats znode at its initial length.
     let usage = view.znode("/zookeeper/quota/a/zookeeper_stats").and_then(Znode::data).expect("a quota's usage");
     let grown = usage.len() - b"count=1,bytes=1".len();
     assert_eq!((count("zk_approximate_data_size") + grown) as u64, view.approximate_data_size());
@@ -168,7 +168,7 @@ fn spoilt_transactions_spoil_nothing() {
             let mut bytes = records[if below(4) == 0 { below(records.len()) } else { n }].clone();
             for _ in 0..below(4) {
                 let at = below(bytes.len());
-                // A path's own letters now and then, so that spoilt paths are near others.
+                // Often use characters that occur in paths, so that corrupted paths resemble existing ones.
                 bytes[at] = if below(2) == 0 { b"/a0r\0"[below(5)] } else { below(256) as u8 };
             }
             let Ok(record) = TxnRecord::decode(&bytes) else { continue };

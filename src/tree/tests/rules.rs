@@ -104,7 +104,7 @@ fn a_parents_cversion_and_pzxid_only_grow() {
     assert_eq!(world.tree.view().zxid(), Zxid(7));
     world.apply_at(8, OpCode::DELETE, &Txn::Delete { path: "/gone".into() });
     assert_eq!(seen(&world), (10, 8), "even that of a child that is not there counts for pzxid");
-    // The child exists: only `create` leads the parent on, as in Apache.
+    // If the child exists, only `create` advances the parent's cversion and pzxid, as in Apache.
     let txn = create("/a", b"", CreateKind::Persistent, 20);
     assert_eq!(world.apply_at(9, OpCode::CREATE2, &txn).err, ErrorCode::NODE_EXISTS);
     assert_eq!(seen(&world), (10, 8));
@@ -200,7 +200,7 @@ fn a_session_takes_its_ephemerals_along() {
         assert_eq!(stat.ephemeral_owner, SessionId(0x5e55));
     }
     world.create("/kept", "");
-    // The record lists one, one that is gone, and one that was never the session's.
+    // The record lists one of the session's ephemerals, a missing znode, and a znode that the session never owned.
     let paths = Some(vec!["/c".into(), "/gone".into(), "/kept".into()]);
     world.apply(OpCode::CLOSE_SESSION, &Txn::CloseSession { paths });
     let deleted: Vec<_> = world.changes.iter().step_by(2).map(|change| &*change.path).collect();
@@ -243,7 +243,7 @@ fn a_multi_is_one_zxid_and_its_parts_see_each_other() {
         ]),
     );
     assert_eq!(applied.err, ErrorCode::OK);
-    // Every create has one: whether its client asked for it is known where it is answered.
+    // Every create returns a stat, because only the code that responds knows whether the client asked for it.
     assert_eq!(applied.subs.iter().map(|sub| sub.stat.is_some()).collect::<Vec<_>>(), [false, true, true, true, false]);
     assert_eq!(world.changes.len(), 7);
     assert!(world.changes.iter().all(|change| change.zxid == Zxid(1)));
@@ -262,7 +262,7 @@ fn a_failed_multi_takes_a_zxid_and_nothing_else() {
     let errors = [ErrorCode::OK, ErrorCode::BAD_VERSION, ErrorCode::RUNTIME_INCONSISTENCY];
     assert_eq!(applied.err, ErrorCode::BAD_VERSION);
     assert_eq!(applied.subs.iter().map(|sub| sub.err).collect::<Vec<_>>(), errors);
-    // Old servers kept the operations beside the error.
+    // Old servers logged the other operations of a failed multi along with the error.
     let txn = Txn::Multi(vec![
         SubTxn { op: OpCode::CREATE, txn: create("/x", b"", CreateKind::Persistent, 1) },
         error(ErrorCode::BAD_VERSION),
@@ -312,7 +312,7 @@ fn paths_that_are_none_are_refused() {
     assert_eq!(world.delete("/").err, ErrorCode::BAD_ARGUMENTS);
 }
 
-/// A client may create and delete quotas above all znodes as often as it likes.
+/// A client may repeatedly create and delete a quota that covers all znodes.
 #[test]
 fn what_is_below_a_quota_is_counted_once() {
     let mut world = World::new();
@@ -422,7 +422,7 @@ fn the_usage_of_the_deepest_quota_is_kept() {
     assert_eq!(world.tree.view().quota_for("/a"), None);
     world.create("/a/e", "");
     assert_eq!(world.data(STATS), "count=3,bytes=6");
-    // At the quota root itself there can be none.
+    // The quota root itself cannot hold a quota.
     world.create("/zookeeper/quota/zookeeper_limits", "");
     world.create("/zookeeper/quota/zookeeper_stats", "");
     assert_eq!(world.tree.view().quotas().count(), 0);

@@ -1,4 +1,4 @@
-//! Which states can follow one another.
+//! Tests which tree states can be successors of others.
 
 use super::rules::World;
 use super::*;

@@ -2,22 +2,23 @@
 
 use super::*;
 
-/// What Apache ZooKeeper 3.8.0 (Debian) sent on 127.0.0.1 as server 1 of three participants and an observer, to sockets that
-/// spoke as the others.
+/// Bytes sent by Apache ZooKeeper 3.8.0 (Debian) on 127.0.0.1. It ran as server 1 in an ensemble of three participants
+/// and an observer. Plain sockets simulated the other members.
 mod captured {
-    /// Its handshake when it dialled server 2.
+    /// Server 1's handshake when it connected to server 2.
     pub(super) const HELLO: &str = "ffffffffffff000000000000000000010000000f3132372e302e302e313a3435373830";
-    /// The first 44 bytes of notifications; [`CONFIG`] follows them all.
-    /// Looking, first round, own vote: to servers 2 and 3 and as the answer to the observer 4.
+    /// This constant and the following ones are the first 44 bytes of a notification; [`CONFIG`] follows each of them.
+    /// Here server 1 is looking and votes for itself in round 1. It sent this to servers 2 and 3, and in reply to
+    /// observer 4.
     pub(super) const LOOKING: &str =
         "00000000000000000000000100000000000000000000000000000001000000000000000000000002000000b2";
-    /// It took over the better vote and the round 7 that server 2 had sent; the same again when 2 sent round 3.
+    /// Server 1 adopted the better vote and round 7 from server 2. It repeated this when server 2 sent round 3.
     pub(super) const ROUND_7: &str =
         "00000000000000000000000200000000000000000000000000000007000000000000000000000002000000b2";
-    /// Its answer to a looking server 2 after it had decided for 2 in round 20.
+    /// Server 1 had elected server 2 in round 20. This is its reply to a LOOKING notification from server 2.
     pub(super) const FOLLOWING: &str =
         "00000001000000000000000200000000000000000000000000000014000000000000000000000002000000b2";
-    /// It took over a vote that had come in 28 bytes: leader 2, zxid 0x500000000, round 11.
+    /// Server 1 adopted the vote of a 28-byte notification: leader 2, zxid 0x500000000, round 11.
     pub(super) const AFTER_28_BYTES: &str =
         "0000000000000000000000020000000500000000000000000000000b000000000000000500000002000000b2";
     pub(super) const CONFIG: &str = "server.1=127.0.0.1:35805:45780:participant\n\
@@ -73,7 +74,7 @@ fn handshake_of_a_real_server() {
     for cut in 0..bytes.len() {
         assert_eq!(Hello::read(&bytes[..cut]), Ok(None), "{cut} bytes");
     }
-    // What follows it stays for the next reader.
+    // Bytes after the handshake are not consumed.
     let mut longer = bytes.clone();
     longer.extend_from_slice(&[0, 0, 0, 1, 7]);
     assert_eq!(Hello::read(&longer).unwrap().unwrap().1, bytes.len());
@@ -87,7 +88,7 @@ fn hello_bytes(version: i64, server: i64, text: &str) -> Vec<u8> {
     bytes
 }
 
-/// ZOOKEEPER-3720: V1 is what is sent unless several addresses are configured; all forms are understood.
+/// ZOOKEEPER-3720: the server sends V1 unless several addresses are configured, and it accepts all forms.
 #[test]
 fn handshake_forms_3720() {
     let read = |bytes: &[u8]| Hello::read(bytes).unwrap().unwrap().0;
@@ -108,7 +109,7 @@ fn handshake_forms_3720() {
     Hello { form: HelloForm::V1, ..v2 }.encode(&mut again);
     assert_eq!(again, hello_bytes(HELLO_V1, 2, "zk2:3888"));
 
-    // Only a wildcard: the configuration has to know the address.
+    // A lone wildcard leaves no address, so the receiver must use the one in its configuration.
     assert!(read(&hello_bytes(HELLO_V1, 2, "0.0.0.0:3888")).addresses.is_empty());
     assert_eq!(read(&hello_bytes(HELLO_V1, i64::MAX, "a:1")).server, ANONYMOUS_OBSERVER);
 }
@@ -161,7 +162,7 @@ fn notifications_of_all_versions() {
     let v1 = decode(&v1).unwrap();
     assert_eq!((v1.version, v1.peer_epoch, v1.election_epoch, v1.config), (0, 5, 11, None));
 
-    // A version without a configuration, and a later version, which is read as 2.
+    // Version 1 has no configuration. A version above 2 is read as version 2.
     let mut other = full.clone();
     other[36..40].copy_from_slice(&1_i32.to_be_bytes());
     assert_eq!(decode(&other).map(|it| (it.version, it.config)), Ok((1, None)));

@@ -51,8 +51,8 @@ impl Leader {
 
     /// Sends a transaction to all followers; the caller appends it to its own log at the same time. Never waits.
     ///
-    /// At the last zxid of the epoch nothing is proposed, the leader steps down instead (ZOOKEEPER-1277): the caller drops the
-    /// transaction with everything else that is not committed.
+    /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
+    /// drops this transaction and all other uncommitted ones.
     ///
     /// A commit always ends at a record with `ends_batch`. The caller has versions of its state only at those points,
     /// and a learner may need a snapshot of the committed state.
@@ -141,9 +141,9 @@ impl Leader {
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
         {
             self.outstanding_bytes -= record.len();
-            // A quorum acknowledged this proposal, which confirms every sync that arrived before it. Answer those
-            // first, because Apache's learners expect responses in request order. One that receives a later write's
-            // COMMIT before the SYNC stops answering all its clients.
+            // A quorum acknowledged this proposal, which confirms every sync that arrived before it. Answer those syncs
+            // first, because Apache's learners expect responses in request order. If a later write's COMMIT precedes
+            // the SYNC, such a learner stops answering all its clients.
             self.answer_syncs_while(|sync| sync.after < zxid);
             let activates = designated.filter(|_| zxid == through);
             for (id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {
@@ -205,8 +205,9 @@ impl Leader {
         (1..=servers.len()).find(|count| is_quorum(&servers[..*count])).map(|count| reached[count - 1].0)
     }
 
-    /// Queues a client's sync. `after` is the last transaction created before it, even if not yet proposed. The answer
-    /// is a SYNC packet for a learner, or [`LeaderAction::SyncDone`] for this server. Each gets its answers in order.
+    /// Queues a client's sync. `after` is the last transaction created before the sync, even if not yet proposed. The
+    /// answer is a SYNC packet for a learner, or [`LeaderAction::SyncDone`] for this server. Each server gets its
+    /// answers in order.
     pub fn sync_request(&mut self, link: Option<LinkId>, after: Zxid) {
         if self.phase != LeaderPhase::Established || link.is_some_and(|link| !self.links.contains_key(&link)) {
             return;
@@ -258,9 +259,9 @@ impl Leader {
         }
     }
 
-    /// Answers [`LeaderAction::Revalidate`] for a session that this learner may not own. An Apache learner could only
-    /// be told that the session has expired, which is final for the client. So its client gets no answer and tries
-    /// another server.
+    /// Answers [`LeaderAction::Revalidate`] for a session that this learner is not allowed to own. The only rejection
+    /// that an Apache learner understands is "expired", which is final for the client. So its client gets no answer and
+    /// tries another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
@@ -278,7 +279,7 @@ impl Leader {
         }
     }
 
-    /// Answers come in the order of the pings.
+    /// Handles a learner's answer to a ping. Answers arrive in the order of the pings.
     pub(super) fn pong(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
         if let Some((round, bytes)) = link.pings.pop_front() {

@@ -130,7 +130,7 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // Before the term begins nothing is proposed.
+        // No proposals exist before the term begins, so there is no need to pause.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {

@@ -36,7 +36,7 @@ impl Leader {
         let has_vote = self.options.decides_term(server, observer);
         let is_collecting = self.phase == LeaderPhase::CollectingEpochs;
         if is_collecting && self.options.is_member(server) {
-            // Voters too: anybody who reaches the port can claim to be one.
+            // Check voters too, because any peer that reaches the port can claim to be a voter.
             Self::check_leap(server, accepted, self.own_epoch)?;
         }
         let link = self.links.get_mut(&id).expect("packet() has found it");
@@ -48,7 +48,7 @@ impl Leader {
         }
         self.limit_strangers();
         if is_collecting {
-            // A non-member does not affect the epoch, so it may find the epoch too low to join.
+            // A non-member does not affect the epoch, so the chosen epoch may be too low for it to join.
             if self.options.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }
@@ -101,10 +101,10 @@ impl Leader {
         Ok(server)
     }
 
-    /// A leader whose history has no id yet takes that of a member: an Apache server or an earlier release may have led in between. A new
-    /// id would cost that member a transfer of the whole state.
+    /// If the leader's history has no id yet, adopts a member's id. The id can be missing after an Apache server or an
+    /// earlier release was leader. A new id would force that member to fetch a full snapshot.
     ///
-    /// It does not take the id of a history that began empty, because its own data may be older and unrelated.
+    /// The leader does not adopt the id of a history that began empty, because its own data may be older and unrelated.
     fn take_name(&mut self, told: HistoryId) {
         let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN);
         if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
@@ -191,8 +191,9 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether a quorum has promised the epoch, and the leader has everything that a quorum may have acknowledged before.
-    /// Only a server that the proposed configuration needs is overruled: a voter of the committed one can lead itself.
+    /// Whether a quorum has promised the epoch, and the leader has every record that a quorum may have acknowledged
+    /// before. The leader overrules a server with a longer history only if the proposed configuration needs that
+    /// server. A voter of the committed configuration can become leader itself instead.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -203,8 +204,9 @@ impl Leader {
 
     /// Whether this leader's history ends before the record of the proposed configuration, in the same epoch.
     ///
-    /// If a quorum of the committed configuration has no more than that, it has acknowledged neither the record nor a
-    /// later leader. So the proposal never took effect, and its members cannot have committed anything on their own.
+    /// If a quorum of the committed configuration is not ahead of this leader, that quorum has acknowledged neither the
+    /// record nor a later leader. So the proposal never took effect, and the proposed members cannot have committed
+    /// anything on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version
@@ -213,7 +215,7 @@ impl Leader {
             && self.summary.last < proposal
     }
 
-    /// With a quorum of ACKEPOCH the leader's history is that of the new epoch.
+    /// Once a quorum has sent ACKEPOCH, the leader's history becomes the initial history of the new epoch.
     fn try_finish_election(&mut self, now: Instant) -> bool {
         if !self.is_accepted() {
             return false;

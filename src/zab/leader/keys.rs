@@ -1,5 +1,5 @@
-//! Whether the servers of an ensemble can use a session password key (see `session::password`). Apache's servers and earlier releases
-//! cannot. A client whose password is derived from the key cannot come back to its session through them.
+//! Tracks whether the servers of an ensemble support a session password key (see `session::password`). Apache's servers
+//! and earlier releases do not. A client whose password is derived from the key cannot resume its session on them.
 
 use std::time::Duration;
 
@@ -31,12 +31,12 @@ pub(super) struct Keys {
 pub enum KeyPlan {
     /// All members support keys: activate one, or propose it again for members that lack it.
     Use,
-    /// A server cannot use it: withdraw it.
+    /// A server lacks key support: withdraw the key.
     Withdraw,
 }
 
 impl Leader {
-    /// Whether clients may have received passwords derived from the key. To be called whenever that may have changed.
+    /// Sets whether clients may have received passwords derived from the key. Call it whenever that may have changed.
     pub fn set_key_in_use(&mut self, now: Instant, is_in_use: bool) {
         if std::mem::replace(&mut self.keys.is_in_use, is_in_use) && !is_in_use {
             self.keys.withdrawn = Some(now);
@@ -101,7 +101,7 @@ impl Leader {
         let ticks = |count| Duration::from_millis(self.options.tick_ms) * count;
         match (self.phase, self.keys.is_in_use) {
             (LeaderPhase::Established, true) => None,
-            // It may be needed for the quorum.
+            // The waiting server may be needed for the quorum.
             (LeaderPhase::CollectingEpochs, true) => Some(self.started + ticks(1)),
             (_, true) => Some(self.started + ticks(3)),
             (_, false) => Some(
@@ -134,7 +134,7 @@ impl Leader {
         }
     }
 
-    /// When [`Self::admit_waiting`] has something to do, if that is known.
+    /// When [`Self::admit_waiting`] can next admit a server, if that time is known.
     pub(super) fn admits_waiting_at(&self) -> Option<Instant> {
         self.admits_unable_at().filter(|_| self.links.values().any(|link| link.held.is_some()))
     }

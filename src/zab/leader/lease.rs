@@ -1,8 +1,9 @@
 //! The leader's lease: until when it may answer reads without asking a quorum. Within the lease, no other leader can have ended a session
 //! of its clients more than two ticks ago.
 //!
-//! A follower that answers a ping followed this leader when the ping was sent. So the lease starts when the newest round of pings was sent
-//! that a quorum has answered. It does not start with the answers, which may have waited while this process was suspended.
+//! A follower that answers a ping followed this leader when the ping was sent. So the lease starts at the send time of
+//! the newest ping round that a quorum has answered. It does not start when the answers arrive, because they may have
+//! waited while this process was suspended.
 //!
 //! Other packets do not renew the lease, because they may have waited in a backlog. If a link is so saturated that the
 //! lease expires, all members stop taking requests, and the backlog drains.
@@ -19,7 +20,7 @@ use crate::time::Instant;
 pub(super) struct Rounds {
     /// Rounds that no quorum has answered yet, oldest first.
     open: VecDeque<(u64, Instant)>,
-    /// When a quorum is last known to have followed.
+    /// The latest time at which a quorum is known to have followed this leader.
     confirmed_at: Option<Instant>,
 }
 
@@ -42,7 +43,7 @@ impl Leader {
         self.rounds.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.lease())
     }
 
-    /// This process was suspended: asks the quorum at once whether it still follows.
+    /// Call this after the process was suspended. Pings the learners at once to check that a quorum still follows.
     pub fn woke_up(&mut self, now: Instant) {
         if self.phase == LeaderPhase::Established {
             self.now = now;
@@ -50,10 +51,11 @@ impl Leader {
         }
     }
 
-    /// Confirms to learners that they are up to date.
+    /// Answers the learners' lease requests, which confirms that they are up to date.
     ///
     /// There may be another leader by now, so a learner's lease must not last much longer than this leader's. A quorum
-    /// must have followed at most a quarter tick before the question arrived. Otherwise the leader pings it first.
+    /// must have followed this leader at most a quarter tick before the request arrived. Otherwise the leader first
+    /// pings the quorum.
     pub(super) fn answer_questions(&mut self) {
         if self.links.values().all(|link| link.questions.is_empty()) {
             return;

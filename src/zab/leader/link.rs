@@ -47,7 +47,8 @@ pub(super) struct Link {
     pub(super) is_proven: bool,
     /// The learner's reported use of the session password key.
     pub(super) key: KeyUse,
-    /// Its first packet, while it has to wait ([`Leader::keeps_waiting`](super::Leader::keeps_waiting)).
+    /// The learner's first packet, kept while the learner waits to join
+    /// ([`Leader::keeps_waiting`](super::Leader::keeps_waiting)).
     pub(super) held: Option<QuorumPacket>,
     /// The accepted epoch from the learner's first packet.
     pub(super) accepted: Epoch,
@@ -64,7 +65,7 @@ pub(super) struct Link {
     pub(super) is_installing: bool,
     /// When the current stage times out. In `Serving`, every packet extends it.
     pub(super) deadline: Instant,
-    /// The last tick in which it counts as alive.
+    /// The last tick in which the learner counts as alive.
     pub(super) alive_until_tick: u64,
     /// All proposals on this link up to this zxid are durable on the learner.
     pub(super) acked: Zxid,
@@ -75,11 +76,11 @@ pub(super) struct Link {
     pub(super) moved: Vec<SessionId>,
     /// How many of the total proposed bytes are known to be no longer queued on this link.
     pub(super) taken_bytes: u64,
-    /// The last round that it answered.
+    /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
-    /// When its last packet came, in `Serving`.
+    /// In `Serving`: when the learner's last packet arrived.
     pub(super) heard: Instant,
-    /// When the learner's unanswered questions for a lease arrived, oldest first.
+    /// The arrival times of the learner's unanswered lease requests, oldest first.
     pub(super) questions: VecDeque<Instant>,
     pub(super) requests: u64,
 }
@@ -126,7 +127,8 @@ impl Link {
         Some(packet)
     }
 
-    /// The learner asks for a lease. A dropped question is safe: the learner matches answers with its oldest questions.
+    /// Records a lease request. Dropping one is safe, because the learner matches each answer with its oldest open
+    /// request.
     pub(super) fn asked(&mut self, now: Instant) {
         if self.questions.len() < QUESTIONS_MAX {
             self.questions.push_back(now);
@@ -138,12 +140,13 @@ impl Link {
         self.stage == Handshake::Serving && !self.observer
     }
 
-    /// Whether it is sent committed history piece by piece.
+    /// Whether the learner is receiving the committed history piece by piece.
     pub(super) const fn is_catching_up(&self) -> bool {
         matches!(self.stage, Handshake::CatchingUp | Handshake::Resuming)
     }
 
-    /// Whether live proposals, commits and informs go to it: from NEWLEADER on, or from the end of the pause after it.
+    /// Whether the learner receives live proposals, commits and informs. That starts at NEWLEADER, or when a paused
+    /// learner has caught up.
     pub(super) fn is_forwarding(&self) -> bool {
         self.stage >= Handshake::AwaitNewLeaderAck
     }
@@ -153,7 +156,7 @@ impl Link {
         matches!(self.stage, Handshake::AwaitEpoch | Handshake::AwaitEpochQuorum | Handshake::AwaitStart)
     }
 
-    /// Whether its acks count.
+    /// Whether the learner's ACKs count.
     pub(super) fn has_joined(&self) -> bool {
         self.stage >= Handshake::AwaitStart
     }

@@ -74,7 +74,7 @@ pub const LINK_BYTES_MAX: u64 = 1 << 30;
 /// An action for the leader's caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaderAction {
-    /// Save the epochs that are given, durably; answer with [`Leader::epochs_saved`].
+    /// Durably save the given epochs, then call [`Leader::epochs_saved`].
     SaveEpochs {
         /// acceptedEpoch, if it changes.
         accepted: Option<Epoch>,
@@ -138,8 +138,8 @@ pub enum LeaderAction {
         /// The leader from now on.
         designated: ServerId,
     },
-    /// A quorum of the activated configuration has saved it as committed, so the client that asked for it can be answered. From now on
-    /// these servers can start without those of the previous configuration.
+    /// A quorum of the activated configuration has saved it as committed, so the `reconfig` client can be answered.
+    /// From now on these servers can start without the servers of the previous configuration.
     Saved,
     /// A learner forwarded a client request. Requests of one link keep their order. Pass a `sync` to
     /// [`Leader::sync_request`] when its turn comes.
@@ -252,7 +252,7 @@ pub struct Leader {
     last_proposed: Zxid,
     committed: Zxid,
     durable: Zxid,
-    /// Something was acknowledged since commits were last counted.
+    /// Whether an ACK has arrived since ACKs were last counted.
     acks_changed: bool,
     syncs: VecDeque<PendingSync>,
     /// The zxid of the uncommitted reconfiguration. Its configuration is `options.last_seen`.
@@ -275,7 +275,7 @@ pub struct Leader {
     next_half_tick: Option<Instant>,
     half: bool,
     established: Option<Instant>,
-    /// The latest epoch, beyond this leader's, that a member has promised to another.
+    /// The highest epoch above this leader's that a member has promised to another leader.
     promised_beyond: Option<Epoch>,
     keys: Keys,
     actions: VecDeque<LeaderAction>,
@@ -286,7 +286,7 @@ impl Leader {
     /// of the log, which must be durable and fully applied.
     ///
     /// # Panics
-    /// If it has no vote in `options.membership`: then it could not have won.
+    /// If this server has no vote in `options.membership`, because it then cannot have won an election.
     pub fn new(options: Options, now: Instant, accepted: Epoch, current: Epoch, last_zxid: Zxid) -> Self {
         assert!(options.is_participant(options.my_id), "server {} leads without a vote", options.my_id.0);
         // A record of an epoch implies that the log has that epoch's initial history; see the `zab` module
@@ -357,7 +357,7 @@ impl Leader {
 
     fn forget_link(&mut self, link: LinkId) {
         if let Some(link) = self.links.remove(&link) {
-            // Only connected learners may establish the leader. This one may follow another leader by now.
+            // Only connected learners may establish the leader. This learner may follow another leader by now.
             self.new_leader_acks.remove(&link.server);
         }
         self.syncs.retain(|sync| sync.link != Some(link));
@@ -433,7 +433,7 @@ impl Leader {
                 let (session, timeout_ms) = packet.body().and_then(|data| decode_revalidate(data)).map_err(bad)?;
                 let password = packet.data.as_deref().and_then(revalidated_password);
                 if session == SessionId::NONE {
-                    // Not about a session: see `learner::lease`.
+                    // This is a lease request, not a session revalidation; see `learner::lease`.
                     link.asked(now);
                     self.acks_changed = true;
                 } else {
@@ -456,7 +456,7 @@ impl Leader {
     pub fn revalidated(&mut self, link: LinkId, session: SessionId, valid: bool) {
         if let Some(entry) = self.links.get_mut(&link).filter(|link| link.stage == Handshake::Serving) {
             if valid {
-                // The session is back, and the next ping would close its new connection.
+                // The session has returned to this learner. Otherwise the next ping would close its new connection.
                 entry.moved.retain(|moved| *moved != session);
             }
             let data = revalidated_to_bytes(session, valid);

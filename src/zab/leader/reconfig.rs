@@ -10,8 +10,8 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
 
-/// An activated configuration. Its members save it when they learn of the activation. Only then do they answer the next ping, or leave for
-/// another leader.
+/// An activated configuration that a quorum has yet to save. Members save it when they learn of the activation. Only
+/// then do they answer the next ping, or leave for another leader.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the activation.
@@ -39,10 +39,10 @@ impl Leader {
         &self.options.membership
     }
 
-    /// The servers that would acknowledge a proposal now: this one, and those that follow with a vote and are alive
-    /// (`isQuorumSynced`). Observers do not count, even if they are about to become voters, because they do not acknowledge proposals yet.
-    /// Followers that may lack writes that they have acknowledged do not count either: a quorum that needs one of them could not establish an
-    /// epoch (seed 16936 of the simulator).
+    /// The servers that would acknowledge a proposal now: this server and the live followers (`isQuorumSynced`).
+    /// Observers do not count, even if they are about to become voters, because they do not acknowledge proposals yet.
+    /// A follower that may have lost acknowledged writes does not count either. A quorum that needs such a follower
+    /// could not establish an epoch (seed 16936 of the simulator).
     pub fn synced(&self) -> impl Iterator<Item = ServerId> {
         let is_alive = |link: &&Link| self.tick <= link.alive_until_tick;
         let followers = self.links.values().filter(|link| link.is_following() && link.is_proven).filter(is_alive);
@@ -94,8 +94,9 @@ impl Leader {
         }
     }
 
-    /// Sets whether this server is still saving a configuration. Ping rounds count this server as having answered. So until it has saved, a
-    /// `sync` that asks whether a quorum has saved a reconfiguration is answered only after a quorum has logged a later proposal.
+    /// Sets whether this server is still saving a configuration. A learner may use a `sync` to ask whether a quorum has
+    /// saved a reconfiguration. Ping rounds always count this server as having answered, so they cannot prove that
+    /// while it is saving. During that time, such a `sync` is answered only after a quorum has logged a later proposal.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
@@ -109,8 +110,9 @@ impl Leader {
         }
     }
 
-    /// A learner leaves for the leader that the reconfiguration designated, after saving the configuration. If it failed instead, it is
-    /// counted wrongly. Then the others may need a server of the previous configuration, nothing worse.
+    /// Counts a disconnected learner as having saved the configuration, because learners save it before they leave for
+    /// the designated leader. A learner that crashed instead is counted wrongly. At worst, the others then need a
+    /// server of the previous configuration.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };

@@ -36,7 +36,7 @@ pub enum SyncPlan {
 /// Decides for a learner whose history ends at `peer`.
 pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     let last_processed = history.last_processed();
-    // Apache takes an empty ring as one that begins and ends at the tree's zxid.
+    // Apache treats an empty ring as beginning and ending at the tree's zxid.
     let max = if history.is_empty() { last_processed } else { history.last_record() };
     let is_epoch_start = peer.counter() == 0;
     if force_snapshot {
@@ -44,7 +44,7 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else if peer == last_processed {
         SyncPlan::Diff { announce: peer, from: peer }
     } else if peer <= Zxid::ZERO {
-        // An empty learner, or one whose first transactions we cannot vouch for (ZOOKEEPER-4352).
+        // The learner is empty, or the leader cannot verify its first transactions (ZOOKEEPER-4352).
         SyncPlan::Snap
     } else if peer > max && !is_epoch_start {
         SyncPlan::Trunc { to: max }
@@ -173,7 +173,8 @@ mod tests {
         assert_eq!(plan(&ring, zxid(6, 0), false), diff(zxid(6, 0), zxid(6, 0)));
         assert_eq!(plan(&ring, max, false), diff(max, max));
         assert_eq!(plan(&ring, zxid(4, 2), false), trunc(max));
-        // Between the last record and where we stand nothing can be missing, but Apache too sends a snapshot.
+        // No record can be missing between the last record and the leader's zxid, but Apache also sends a snapshot
+        // here.
         assert_eq!(plan(&ring, zxid(5, 0), false), SyncPlan::Snap);
     }
 

@@ -29,7 +29,7 @@ fn options() -> Options {
     Options::new(ServerId(1), Arc::new(Membership::parse_text(text).unwrap()))
 }
 
-/// What the leader has: (4,1) to (4,7).
+/// The leader's history: (4,1) to (4,7).
 fn history() -> History {
     History::recovered(HistoryOptions::default(), zxid(4, 0), (1..=7).map(|n| (zxid(4, n), record((zxid(4, n), 1)))))
 }
@@ -58,7 +58,7 @@ fn actions(leader: &mut Leader) -> Vec<LeaderAction> {
     std::iter::from_fn(|| leader.poll()).collect()
 }
 
-/// Feeds a packet and gives back what it causes.
+/// Feeds a packet to the leader and returns the resulting actions.
 fn feed(leader: &mut Leader, link: LinkId, packet: QuorumPacket) -> Vec<LeaderAction> {
     leader.packet(NOW, link, packet, &history());
     actions(leader)
@@ -85,7 +85,7 @@ fn steps_down(actions: &[LeaderAction], words: &str) -> bool {
     matches!(actions.last(), Some(LeaderAction::StepDown { why }) if why.contains(words))
 }
 
-/// Leads with current epoch 4 and log up to (4,7).
+/// A new leader with current epoch 4 and a log up to (4,7).
 fn new() -> Leader {
     Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7))
 }
@@ -106,7 +106,7 @@ fn said() -> Leader {
     leader
 }
 
-/// Server 2, in step, was sent history and NEWLEADER.
+/// A leader that has sent its history and NEWLEADER to server 2, which was already up to date.
 fn synchronising() -> Leader {
     let mut leader = said();
     let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
@@ -127,13 +127,13 @@ fn established() -> Leader {
     leader
 }
 
-/// Another learner goes through all of it.
+/// Runs the whole handshake and synchronization for another learner.
 fn join(leader: &mut Leader, link: LinkId, greeting: QuorumPacket, last: Zxid, history: &History) -> Vec<LeaderAction> {
     leader.link_opened(NOW, link);
     leader.packet(NOW, link, greeting, history);
     leader.packet(NOW, link, ack_epoch(4, last), history);
     let caused = actions(leader);
-    // Of NEWLEADER and of UPTODATE.
+    // Send the ACKs of NEWLEADER and UPTODATE.
     for _ in 0..2 {
         leader.packet(NOW, link, ack(START), history);
         actions(leader);
@@ -153,7 +153,7 @@ fn zk1319_zk1291_the_epoch_is_saved_before_it_is_said() {
     let mut leader = decided();
     leader.link_opened(NOW, B);
     assert_eq!(feed(&mut leader, B, follower_info(3, 4)), [], "it waits for the disk");
-    // A report about what was saved before does not count.
+    // A completion report for the previously saved epochs is ignored.
     leader.epochs_saved(NOW, Epoch(4), Epoch(4));
     assert_eq!(actions(&mut leader), []);
     leader.epochs_saved(NOW, EPOCH, Epoch(4));
@@ -208,14 +208,14 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
         assert!(is_closed(&caused, A, "is ahead of the leader"), "{current} {last}: {caused:?}");
         assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
     }
-    // It has accepted this epoch before: neither compared nor counted.
+    // The learner has accepted this epoch before, so the leader neither compares its history nor counts it.
     let mut leader = said();
     assert_eq!(feed(&mut leader, A, ack_epoch(-1, zxid(4, 9))), []);
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// Seed 1250 of the simulator: a reconfiguration adds server 4, is logged and not committed, and then 3 of 1 to 4 are there. The others do
-/// not know that 4 may lead.
+/// Seed 1250 of the simulator: a reconfiguration that adds server 4 is logged but not committed. Then only three of the
+/// four servers are up, and the others do not know that server 4 may lead.
 #[test]
 fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -266,7 +266,7 @@ fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal()
     }
 }
 
-/// Half of four voters is in every quorum, and still too few: they may not know the newest configuration.
+/// Half of four voters intersect every quorum, but are still too few: they may not know the newest configuration.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -284,7 +284,7 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// An Apache server may have led since the others got the name.
+/// An Apache server may have been leader since the other servers received the history id.
 #[test]
 fn a_leader_without_a_name_for_its_history_takes_that_of_a_member() {
     for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
@@ -407,7 +407,7 @@ fn a_proposal_is_committed_when_a_quorum_has_it_and_all_before_it() {
         actions(&mut leader),
         [sent(A, packet(PacketType::COMMIT, first)), LeaderAction::Commit { through: first }]
     );
-    // Ignored: the second ACK of the synchronization, and ACKs for committed or never proposed zxids.
+    // The leader ignores the second ACK of the synchronization, and ACKs for committed or never proposed zxids.
     for zxid in [START, first, zxid(5, 3), zxid(9, 1), zxid(4, 7)] {
         assert_eq!(feed(&mut leader, A, ack(zxid)), [], "{zxid}");
     }
@@ -464,7 +464,7 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
     assert_eq!(feed(&mut leader, B, ack(first)).last(), Some(&LeaderAction::Commit { through: first }));
 }
 
-/// 2789 wanted longer counters instead.
+/// ZOOKEEPER-2789 proposed longer counters instead.
 #[test]
 fn zk1277_zk2789_the_leader_steps_down_before_the_counter_overflows() {
     let mut leader = established();
@@ -510,7 +510,7 @@ fn every_wait_for_a_quorum_is_bounded() {
         leader.tick(late);
         assert!(steps_down(&actions(&mut leader), words));
     }
-    // And the one for a learner.
+    // The wait for a learner is bounded too.
     let mut leader = established();
     leader.link_opened(NOW, B);
     leader.next_half_tick = None;
@@ -520,7 +520,8 @@ fn every_wait_for_a_quorum_is_bounded() {
     assert!(is_closed(&actions(&mut leader), B, "Greeting"));
 }
 
-/// The votes that elected it may be of the past: it looks again sooner than Apache's, less soon each time.
+/// The votes that elected the leader may be stale. It starts a new election sooner than Apache's leader, and waits
+/// longer each time.
 #[test]
 fn a_leader_to_whom_nobody_comes_is_impatient() {
     let impatient = |epoch_patience_ms| {
@@ -562,7 +563,7 @@ fn a_learner_that_receives_a_snapshot_is_not_late() {
 fn nor_is_the_quorum_that_may_need_it() {
     for (server, moves) in [(2, true), (4, false)] {
         let mut leader = said();
-        // A quorum holds the epoch; what it holds of the history is on its way.
+        // A quorum has accepted the epoch, but has not received the history yet.
         feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
         leader.link_opened(NOW, B);
         let kind = if server == 4 { PacketType::OBSERVERINFO } else { PacketType::FOLLOWERINFO };
@@ -595,14 +596,14 @@ fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
         }
         leader.tick(NOW + init);
         assert!(steps_down(&actions(&mut leader), "has promised epoch 0x7 to another leader"), "server {server}");
-        // The next term goes beyond the promise, and the member joins.
+        // The next term's epoch exceeds the promised one, and the member joins.
         let accepted = leader.promised_beyond().unwrap();
         let mut next = Leader::new(options(), NOW, accepted, EPOCH, zxid(5, 1));
         next.link_opened(NOW, A);
         let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(8)), current: None };
         assert_eq!(feed(&mut next, A, follower_info(2, 5)), [save]);
     }
-    // One that comes later need not wait; one that has given up costs nothing.
+    // A member that has disconnected causes no election. One that connects after initLimit causes an election at once.
     let mut leader = established();
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 7));
@@ -671,7 +672,7 @@ fn learners_are_pinged_each_half_tick_and_a_quorum_has_to_answer() {
         assert_eq!(pings, [sent(A, packet(PacketType::PING, START))]);
         leader.packet(now, A, packet(PacketType::PING, START), &history());
     }
-    // Silence: syncLimit is 5 ticks.
+    // The learner stays silent. syncLimit is 5 ticks.
     let mut ticks = 0;
     let why = loop {
         now = now + half;
@@ -687,7 +688,7 @@ fn learners_are_pinged_each_half_tick_and_a_quorum_has_to_answer() {
 
 #[test]
 fn a_leader_whose_followers_left_steps_down_within_a_tick() {
-    // As after SIGSTOP longer than syncLimit: the links are found closed.
+    // The leader finds its links closed, as it would after a SIGSTOP longer than syncLimit.
     let mut leader = established();
     leader.link_closed(A);
     let mut now = NOW + Duration::from_secs(600);
@@ -704,7 +705,7 @@ fn a_follower_that_does_not_acknowledge_is_closed_after_sync_limit() {
     let first = propose(&mut leader, 1);
     feed(&mut leader, A, ack(first));
     let late = NOW + Duration::from_secs(10);
-    // Both still talk.
+    // Both learners still answer pings.
     leader.packet(late, A, packet(PacketType::PING, START), &history());
     leader.packet(late, B, packet(PacketType::PING, START), &history());
     leader.tick(late);
@@ -749,14 +750,14 @@ fn ask_sync(leader: &mut Leader, link: LinkId) -> Vec<LeaderAction> {
 fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earlier_one() {
     let mut leader = established();
     let (before, after) = (propose(&mut leader, 1), zxid(5, 2));
-    // One more transaction is made and not proposed yet.
+    // The sync waits for a transaction that is created but not yet proposed.
     leader.sync_request(Some(A), after);
     leader.propose(NOW, after, Bytes::new(), true);
     let later = zxid(5, 3);
     leader.propose(NOW, later, Bytes::new(), true);
     leader.durable(later);
     actions(&mut leader);
-    // No pong has arrived, but a quorum's acknowledgment of a later proposal proves the same.
+    // No ping has been answered, but a quorum's ACK of a later proposal also confirms the leader.
     let caused = feed(&mut leader, A, ack(later));
     let to_a = |kind, zxid| sent(A, packet(kind, zxid));
     assert_eq!(
@@ -818,7 +819,7 @@ fn one_server_alone_is_a_quorum() {
     assert_eq!(actions(&mut leader), [LeaderAction::Commit { through: zxid(1, 1) }, LeaderAction::SyncDone]);
 }
 
-/// Opens so many links more, numbered from `first`, on which nothing comes.
+/// Opens additional links, numbered from `first`, that send no packets.
 fn open_silent(leader: &mut Leader, first: u32, count: usize) {
     for link in (first..).take(count) {
         leader.link_opened(NOW, LinkId(link));
@@ -856,7 +857,7 @@ fn servers_that_may_join_are_limited() {
     assert!(leader.has_link(LinkId(99)) && !leader.has_link(LinkId(67)), "the newest stay");
 }
 
-/// A proposed configuration can name a member that this server's file does not.
+/// A proposed configuration can name a member that is missing from this server's configuration file.
 #[test]
 fn a_leader_that_refuses_strangers_knows_the_newest_configuration() {
     let proposed = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.5=e:1:2\nversion=400000007";
@@ -962,7 +963,7 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     }
 }
 
-/// The answer has to come at once: the clients of the learner wait for it.
+/// The leader must answer at once, because the learner's clients are waiting.
 #[test]
 fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease() {
     let question = || {
@@ -975,7 +976,7 @@ fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease(
     let data = revalidated_to_bytes(SessionId::NONE, false);
     let answer = sent(A, QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
     assert_eq!(feed(&mut leader, A, question()), std::slice::from_ref(&answer), "nothing is committed");
-    // A leader that has stood still as well may have been replaced.
+    // If the leader was suspended too, it may have been replaced.
     let woken = NOW + Duration::from_secs(10);
     leader.woke_up(woken);
     leader.packet(woken, A, question(), &history());
@@ -1015,7 +1016,7 @@ fn a_learner_is_told_which_sessions_have_left_it() {
     assert_eq!(actions(&mut leader), [ping(&[])]);
 }
 
-/// As a server greets that can use a key for sessions' passwords, unlike [`info`].
+/// Like [`info`], but from a server that supports a session password key.
 fn keyed_info(kind: PacketType, server: i64, key: KeyUse) -> QuorumPacket {
     let packet = info(kind, server, 4);
     QuorumPacket { data: packet.data.map(|data| key.add_to(kind, data)), ..packet }
@@ -1052,7 +1053,7 @@ fn a_key_is_used_when_every_member_has_come_and_can_use_it() {
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "this server was set up so");
 }
 
-/// One packet of anybody at the port would close the connections of all clients.
+/// Otherwise any peer that reaches the port could close all client connections with one packet.
 #[test]
 fn strangers_do_not_withdraw_the_key_unless_they_are_trusted() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {

@@ -53,7 +53,7 @@ impl Learner {
             return Err(Refusal::protocol(why));
         }
         if epoch > EPOCH_MAX {
-            // Once accepted it would be kept for ever, and no leader could have a later one.
+            // An accepted epoch is permanent, and no leader could choose a later one than this.
             return Err(Refusal::protocol(format!(
                 "the leader's epoch {:#x} exceeds the maximum {:#x}",
                 epoch.0, EPOCH_MAX.0
@@ -70,7 +70,8 @@ impl Learner {
         Ok(())
     }
 
-    /// A peer at the leader's address must not use up the epochs. A server that has never accepted one may join any ensemble.
+    /// Keeps a peer at the leader's address from exhausting the epochs. A server that has never accepted an epoch may
+    /// join any ensemble.
     fn check_leap(&self, epoch: Epoch) -> Result<(), Refusal> {
         let known = self.accepted.max(self.options.reported_epoch);
         if self.accepted == Epoch(0) || epoch.is_in_reach_of(known) {
@@ -91,8 +92,9 @@ impl Learner {
     /// compared.
     ///
     /// Records of epoch 0 come from a standalone server, and two such servers have different records with the same
-    /// zxids. Otherwise the history ids decide. Data from Apache or from earlier releases has no id. It is suspect if the
-    /// leader's history began empty under one of our leaders, because that leader gave its id to its followers.
+    /// zxids. Otherwise the history ids decide. Data from Apache or from earlier releases has no id. Such data is
+    /// suspect if the leader's history began empty under one of our leaders, because all followers of that leader
+    /// received the id.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
@@ -101,7 +103,8 @@ impl Learner {
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 
-    /// Whether this server has data, and the leader's history began with an empty tree after this server's.
+    /// Whether this server has data, and the leader's history began with an empty tree later than this server's history
+    /// began.
     pub fn has_younger_leader(&self) -> bool {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }
@@ -122,9 +125,9 @@ impl Learner {
         self.acknowledge_epoch(Some(self.current));
     }
 
-    /// ACKEPOCH, with the epoch of the history, or -1 for "do not count me".
+    /// Sends ACKEPOCH with the current epoch, or with -1 if the leader must not count this learner.
     fn acknowledge_epoch(&mut self, current: Option<Epoch>) {
-        // A learner that hides its history must not help to elect a leader that may have less.
+        // A learner that hides its history must not help to establish a leader whose history may be shorter.
         let (current, last) = if self.options.want_snapshot { (None, HIDDEN) } else { (current, self.last_logged) };
         let current =
             current.filter(|_| self.options.is_counted).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));

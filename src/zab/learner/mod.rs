@@ -8,9 +8,9 @@
 //! - No proposal is acknowledged before NEWLEADER is.
 //! - Packets are queued while a synchronization step waits for the disk.
 //!
-//! Installing a large snapshot may take minutes. Meanwhile the learner sends PING twice a tick if the leader accepts it
-//! ([`crate::wire::quorum::LeaderInfo::takes_signs`]), and the leader sends nothing until the snapshot is installed. An Apache leader does
-//! not accept it, and closes the link after `initLimit`.
+//! Installing a large snapshot may take minutes. Meanwhile the learner sends PING twice a tick if the leader accepts
+//! such pings ([`crate::wire::quorum::LeaderInfo::takes_signs`]), and the leader sends nothing until the snapshot is
+//! installed. An Apache leader does not accept them, and closes the link after `initLimit`.
 //!
 //! A record goes first to the log ([`LearnerAction::Append`]) and is applied when it is committed ([`LearnerAction::Commit`]).
 //! Its bytes stay with the caller between the two.
@@ -37,14 +37,14 @@ use crate::wire::session_key::KeyUse;
 /// reconnects. [`Learner::is_full`] applies back-pressure long before that.
 pub const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// If more bytes of packets than this wait for an installation, the learner reads slowly. The leader reads them from its log, so they need
-/// not be in memory here.
+/// The learner reads slowly once more than this many bytes of packets wait for a snapshot installation. The leader
+/// reads these records from its log, so the learner need not buffer them.
 const INSTALLING_BYTES_MAX: usize = 8 << 20;
 
 /// An action for the learner's caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LearnerAction {
-    /// Save the epochs that are given, durably; answer with [`Learner::epochs_saved`].
+    /// Durably save the given epochs, then call [`Learner::epochs_saved`].
     SaveEpochs {
         /// acceptedEpoch, if it changes.
         accepted: Option<Epoch>,
@@ -86,7 +86,7 @@ pub enum LearnerAction {
     ConfigurationSeen {
         /// The configuration.
         text: Bytes,
-        /// Whether the learner waits for it.
+        /// Whether the learner waits until the configuration is durable.
         is_awaited: bool,
     },
     /// This configuration is now active. Comes after the `Commit` of its record, or before `Serving`.
@@ -115,13 +115,13 @@ pub enum LearnerAction {
         /// The session id.
         session: SessionId,
     },
-    /// Replaces [`LearnerAction::Revalidated`] if the session stays alive but this server may not own it. Close the
-    /// client's connection.
+    /// Replaces [`LearnerAction::Revalidated`] if the session stays alive but this server is not allowed to own it.
+    /// Close the client's connection.
     Withheld {
         /// The session id.
         session: SessionId,
     },
-    /// Give the sessions that were touched since the last time to [`Learner::touches`], at once.
+    /// Call [`Learner::touches`] at once with the sessions touched since the last call.
     TouchesWanted,
     /// Close the link and start an election. This is the last action.
     Abandon {
@@ -276,7 +276,7 @@ impl Learner {
     /// Handles a packet from the leader.
     ///
     /// # Panics
-    /// While a snapshot is being received: its bytes are not packets.
+    /// If a snapshot is being received, because its bytes are not packets.
     pub fn packet(&mut self, now: Instant, packet: QuorumPacket) {
         assert!(self.phase != LearnerPhase::ReceivingSnapshot, "a packet was read within a snapshot");
         self.heard = now;
@@ -405,8 +405,8 @@ impl Learner {
         }
     }
 
-    /// Lets the leader count on this server. Call it once it is durably recorded that the history has every write that
-    /// this server ever acknowledged.
+    /// Lets the leader count this server towards quorums. Call it after durably recording that the history has every
+    /// write that this server ever acknowledged.
     pub fn history_is_proven(&mut self) {
         if std::mem::take(&mut self.owes_proof) {
             self.send(QuorumPacket::new(PacketType::ACK, Zxid::new(self.epoch, 0)));
@@ -436,7 +436,7 @@ impl Learner {
         self.leader
     }
 
-    /// Whether it has no vote.
+    /// Whether this learner is an observer, which has no vote.
     pub const fn is_observer(&self) -> bool {
         self.observer
     }

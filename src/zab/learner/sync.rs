@@ -46,7 +46,7 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
-            // A snapshot shows what would be lost, and the storage keeps the files that it replaces.
+            // Ask for a snapshot instead: it shows which data would be lost, and the storage keeps the replaced files.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
@@ -173,9 +173,9 @@ impl Learner {
     /// joining learners. Only COMMITANDACTIVATE may activate it. A learner that activated it at UPTODATE would vote and
     /// be counted without a quorum of the previous configuration (seed 1319 of the simulator).
     ///
-    /// The start of this term activates a configuration of any other epoch. Either an earlier term proposed it, or its
-    /// files predate the data: an Apache leader restarts at epoch 1 after a data wipe, regardless of its
-    /// configuration's version.
+    /// The start of this term activates a configuration of any other epoch. Either an earlier term proposed that
+    /// configuration, or the configuration files predate the data. The latter happens because an Apache leader restarts
+    /// at epoch 1 after a data wipe, regardless of its configuration's version.
     fn is_only_proposed(&self, text: &[u8]) -> bool {
         version_of(text)
             .map(Zxid)
@@ -264,7 +264,7 @@ impl Learner {
         }
     }
 
-    /// History first, then currentEpoch, then the ACK.
+    /// Continues once the history is durable. The order is: history, then currentEpoch, then the ACK.
     pub(super) fn history_may_be_durable(&mut self, now: Instant) {
         if self.durable < self.appended || self.awaits_configuration {
             return;
@@ -273,7 +273,7 @@ impl Learner {
         if self.current < self.epoch {
             self.act(LearnerAction::SaveEpochs { accepted: None, current: Some(self.epoch) });
         } else {
-            // It followed this leader before.
+            // This server has followed this leader before, so currentEpoch is already saved.
             self.current_is_saved(now);
         }
     }

@@ -64,7 +64,7 @@ const fn ack(zxid: Zxid) -> LearnerAction {
 
 const SAVE_CURRENT: LearnerAction = LearnerAction::SaveEpochs { accepted: None, current: Some(EPOCH) };
 
-/// Feeds packets and gives back what they cause.
+/// Feeds packets to the learner and returns the resulting actions.
 fn feed(learner: &mut Learner, packets: impl IntoIterator<Item = QuorumPacket>) -> Vec<LearnerAction> {
     for packet in packets {
         learner.packet(NOW, packet);
@@ -76,7 +76,7 @@ fn is_abandoned(actions: &[LearnerAction], words: &str) -> bool {
     matches!(actions.last(), Some(LearnerAction::Abandon { why, .. }) if why.contains(words))
 }
 
-/// A server with log up to (4,7) in epoch 4, its epoch accepted by the leader of epoch 5.
+/// A learner with a log up to (4,7) and current epoch 4 that has registered with the leader of epoch 5.
 fn registered(observer: bool) -> Learner {
     let mut learner = Learner::new(options(), NOW, observer, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
     learner.connected(NOW);
@@ -135,7 +135,7 @@ fn zk1319_the_accepted_epoch_is_saved_before_it_is_acknowledged() {
     actions(&mut learner);
     let save = LearnerAction::SaveEpochs { accepted: Some(EPOCH), current: None };
     assert_eq!(feed(&mut learner, [leader_info(START)]), [save]);
-    // A report about what was saved before does not count.
+    // A completion report for the previously saved epochs is ignored.
     learner.epochs_saved(NOW, Epoch(4), Epoch(3));
     assert_eq!(actions(&mut learner), []);
     learner.epochs_saved(NOW, EPOCH, Epoch(3));
@@ -181,12 +181,12 @@ fn zk4646_zk3911_zk3023_new_leader_is_acknowledged_after_the_history_is_durable(
     assert_eq!(actions(&mut learner), [ack(START)]);
 }
 
-/// ZOOKEEPER-1282: at NEWLEADER, not at UPTODATE.
+/// ZOOKEEPER-1282: currentEpoch is saved at NEWLEADER, not at UPTODATE.
 #[test]
 fn zk4643_zk4785_zk1282_current_epoch_is_saved_after_the_history_and_before_the_ack() {
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
-    // Not even a stray report lets it continue.
+    // A stray `epochs_saved` report does not let the learner continue.
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), []);
     learner.durable(NOW, zxid(4, 8));
@@ -204,7 +204,7 @@ fn zk4685_no_proposal_is_acknowledged_before_new_leader() {
     learner.durable(NOW, zxid(4, 8));
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), [SAVE_CURRENT, ack(START)]);
-    // The second ACK of the synchronisation also goes before them.
+    // The second ACK of the synchronization also precedes the ACKs of proposals.
     let serving = LearnerAction::Serving { epoch: EPOCH };
     assert_eq!(feed(&mut learner, [up_to_date()]), [ack(START), append(zxid(5, 1)), serving]);
     learner.durable(NOW, zxid(5, 1));
@@ -231,7 +231,8 @@ fn zk4394_uncommitted_proposals_wait_and_commits_between_new_leader_and_up_to_da
     assert_eq!(actions(&mut learner), [ack(zxid(5, 1)), ack(zxid(5, 2)), ack(zxid(5, 3))]);
 }
 
-/// All that is written while a snapshot is sent and installed comes between NEWLEADER and UPTODATE, however much it is.
+/// All writes made during a snapshot's transfer and installation arrive between NEWLEADER and UPTODATE, without a size
+/// limit.
 #[test]
 fn what_comes_before_up_to_date_goes_to_the_log_and_is_acknowledged_behind_it() {
     let mut learner = in_diff(false);
@@ -383,7 +384,7 @@ fn zk1154_zk3701_a_truncation_that_missed_its_place_is_no_base() {
         let caused = actions(&mut learner);
         assert!(matches!(caused[..], [LearnerAction::Abandon { want_snapshot: true, .. }]), "{last}: {caused:?}");
     }
-    // The start of an epoch is no record: the log ends before it.
+    // The start of an epoch has no record, so the log ends before that zxid.
     let mut learner = registered(false);
     feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 0))]);
     learner.truncated(NOW, zxid(3, 9));
@@ -398,7 +399,7 @@ fn zk3642_zk2872_a_snapshot_is_installed_before_anything_follows_and_a_part_of_o
     let mut learner = registered(false);
     let caused = feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
     assert_eq!(caused, [LearnerAction::ReceiveSnapshot { zxid: zxid(4, 20) }]);
-    // It breaks off: nothing was asked of the disk.
+    // The transfer is interrupted, and the learner has requested no disk operation.
     learner.closed();
     assert!(is_abandoned(&actions(&mut learner), "closed"));
 
@@ -437,7 +438,7 @@ fn signs_of_life_go_to_a_leader_that_accepts_them_while_the_disk_works() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // Much waits in the log of a leader that reads it for this learner, and none in an Apache leader's.
+        // Our leader can keep the backlog in its log, so the learner applies back-pressure. An Apache leader cannot.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -461,14 +462,14 @@ fn new_leader_has_to_be_of_this_epoch_and_brings_the_configuration() {
     let mut learner = in_diff(false);
     let text = Bytes::from_static(b"version=500000000");
     let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::NEWLEADER, START, text.clone())]);
-    // Saved, too, before NEWLEADER is acknowledged: both configurations decide from then on.
+    // The configuration is also saved before NEWLEADER is acknowledged. From then on, quorums need both configurations.
     assert_eq!(caused, [LearnerAction::ConfigurationSeen { text, is_awaited: true }]);
     learner.configuration_saved(NOW);
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
 }
 
-/// A version proposed in the leader's own term may never commit. A version of any other epoch is activated. One of a
-/// later epoch comes from files that outlived their data, under an Apache leader.
+/// A configuration proposed in the leader's own term may never commit. A configuration of any other epoch is activated.
+/// A later epoch occurs under an Apache leader whose data was wiped but whose configuration files were kept.
 #[test]
 fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() {
     for (version, is_activated) in [("500000000", true), ("500000007", false), ("400000007", true), ("900000007", true)]
@@ -495,7 +496,7 @@ fn a_learner_that_comes_back_to_its_leader_saves_nothing_anew() {
 
 #[test]
 fn records_prove_their_epoch() {
-    // Interrupted after records of epoch 5 were durable and before currentEpoch was.
+    // The server stopped after records of epoch 5 became durable, but before it saved currentEpoch.
     let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, Epoch(3), zxid(5, 2));
     learner.connected(NOW);
     actions(&mut learner);
@@ -625,7 +626,7 @@ fn what_waits_is_bounded() {
 fn a_record_that_cannot_be_read_is_not_logged() {
     let unreadable = |zxid: Zxid| {
         let mut bytes = record((zxid, 1)).to_vec();
-        // An operation that there is not.
+        // Write an opcode that does not exist.
         bytes[28..32].copy_from_slice(&9999_i32.to_be_bytes());
         QuorumPacket::with_data(PacketType::PROPOSAL, zxid, bytes.into())
     };
@@ -643,7 +644,8 @@ fn a_record_that_cannot_be_read_is_not_logged() {
     }
 }
 
-/// The epochs are kept for ever: one that has no next would keep this server from ever following or leading again.
+/// An accepted epoch is permanent. Accepting the highest one would keep this server from ever following or leading
+/// again.
 #[test]
 fn an_epoch_that_has_no_next_is_refused() {
     for (epoch, is_good) in [(crate::zab::EPOCH_MAX, true), (Epoch(crate::zab::EPOCH_MAX.0 + 1), false)] {
@@ -677,7 +679,7 @@ fn one_leader_alone_raises_the_epoch_a_little_only() {
     assert!(follows(0, 0, late + 1), "a new server may join any ensemble");
 }
 
-/// The version of a configuration is kept for ever, too.
+/// Like an epoch, the version of a configuration never decreases.
 #[test]
 fn a_configuration_that_no_leader_can_replace_is_refused() {
     for (epoch, is_good) in [(EPOCH.0 + Epoch::LEAP_MAX, true), (EPOCH.0 + Epoch::LEAP_MAX + 1, false)] {

@@ -7,9 +7,9 @@ use super::records::Txn;
 use crate::ids::{Epoch, ServerId};
 
 impl Cluster {
-    /// An established leader's history contains all commits of earlier epochs, and is now committed as a whole. A
-    /// leader may be established after one of a later epoch. It can then commit nothing, and its history is a part of
-    /// the committed one.
+    /// Checks that an established leader's history contains all commits of earlier epochs. That whole history is now
+    /// committed. A leader may be established after a leader of a later epoch. It can then commit nothing, and its
+    /// history is a prefix of the committed one.
     pub(super) fn check_established(&mut self, id: ServerId, epoch: Epoch) {
         let needed = self.growth.iter().filter(|(earlier, _)| *earlier < epoch).map(|(_, len)| *len).max().unwrap_or(0);
         let log = self.nodes[&id].log.clone();
@@ -23,8 +23,8 @@ impl Cluster {
         self.committed(id, epoch, &log);
     }
 
-    /// Agreement and total order: a leader's commits extend the committed history. They may also be a part of it,
-    /// because acknowledgments can arrive late.
+    /// Agreement and total order: a leader's commits extend the committed history. They may also be a prefix of it,
+    /// because ACKs can arrive late.
     pub(super) fn check_leader(&mut self, id: ServerId, epoch: Epoch) {
         let tree = self.nodes[&id].log[..self.nodes[&id].applied].to_vec();
         self.committed(id, epoch, &tree);
@@ -42,7 +42,7 @@ impl Cluster {
         self.growth.push((epoch, history.len()));
     }
 
-    /// What a learner serves is committed.
+    /// Checks that a learner serves only committed transactions.
     pub(super) fn check_learner(&mut self, id: ServerId) {
         let tree = &self.nodes[&id].log[..self.nodes[&id].applied];
         let begin = tree.len().saturating_sub(8);
@@ -58,7 +58,7 @@ impl Cluster {
         }
     }
 
-    /// All that is committed is on the disks of a quorum, whatever happens.
+    /// Checks that every committed transaction is on the disks of a quorum.
     pub(super) fn check_durability(&self) {
         let holds = |node: &Node| node.disk.log.starts_with(&self.canonical);
         let holders: BTreeSet<_> = self.nodes.iter().filter(|(_, node)| holds(node)).map(|(id, _)| *id).collect();
@@ -69,7 +69,8 @@ impl Cluster {
         );
     }
 
-    /// Behind a sync a server shows everything that was committed, anywhere, when it was asked for.
+    /// Checks that after a sync, a server shows every transaction that was committed on any server before the sync was
+    /// requested.
     pub(super) fn check_sync(&mut self, id: ServerId) {
         self.marks.syncs += 1;
         let node = self.node(id);

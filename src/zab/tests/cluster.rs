@@ -5,7 +5,7 @@
 //! different links are not ordered. A cut link loses its messages, and each end notices at a different time. Elections
 //! are an oracle that is sometimes wrong, because safety must not depend on them. Time advances at random.
 //!
-//! `canonical` is everything that is committed, in order; it only grows, and the `checkers` compare all else with it.
+//! `canonical` lists all committed transactions in order. It only grows, and the `checkers` compare all logs with it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use crate::zab::{
     follows,
 };
 
-/// Faults that are put in by hand, to see that the checkers find them.
+/// Deliberately injected bugs, to verify that the checkers find them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::zab) enum Fault {
     None,
-    /// The disk reports records before it has them.
+    /// The disk reports records as durable before it has written them.
     AckBeforeSync,
     /// A learner's currentEpoch is saved before the history of that epoch.
     EpochBeforeHistory,
-    /// Epochs are reported and never reach the disk.
+    /// Epochs are reported as saved but never reach the disk.
     EpochNotSaved,
-    /// TRUNC is reported and not done.
+    /// A truncation is reported as complete but is not performed.
     SkippedTruncation,
-    /// A leader takes itself for the whole ensemble.
+    /// A leader treats its own ACK as a quorum.
     CommitWithoutQuorum,
 }
 
@@ -79,7 +79,7 @@ impl Disk {
 
 enum Role {
     Down,
-    /// Waits for the disk, then goes looking.
+    /// The server waits for pending disk operations, then starts an election.
     Draining,
     Looking,
     Leading(Box<Leader>, History),
@@ -90,28 +90,28 @@ pub(super) struct Node {
     pub(super) disk: Disk,
     queue: VecDeque<DiskOp>,
     role: Role,
-    /// The log as appended; the disk may be behind.
+    /// The log as appended. The disk may lag behind it.
     pub(super) log: Vec<Txn>,
-    /// How much of the log the tree holds.
+    /// The number of log records applied to the tree.
     pub(super) applied: usize,
     observer: bool,
     want_snapshot: bool,
-    /// Lengths of `canonical` when syncs were asked for.
+    /// The length of `canonical` when each pending sync was requested.
     pub(super) syncs: VecDeque<usize>,
 }
 
 enum Message {
     Open,
     Packet(QuorumPacket),
-    /// What the leader sent has left: from the leader's own side.
+    /// A local notification for the leader that its queued packets have been sent.
     Sent,
-    /// One of several parts of a snapshot, the last one marked.
+    /// One part of a snapshot. The flag marks the last part.
     Snapshot(Vec<Txn>, bool),
     Closed,
 }
 
 struct Wire {
-    /// Nothing that is sent from now on arrives.
+    /// Whether the link is cut, so that all further messages are lost.
     cut: bool,
     leader: ServerId,
     learner: ServerId,
@@ -127,7 +127,7 @@ pub(in crate::zab) struct Marks {
     pub(in crate::zab) diffs: usize,
     pub(in crate::zab) truncations: usize,
     pub(in crate::zab) snapshots: usize,
-    /// Learners that were sent a part of the log from the disk.
+    /// The number of times that a leader sent records from its log on disk.
     pub(in crate::zab) logs: usize,
     pub(in crate::zab) broken_snapshots: usize,
     pub(in crate::zab) crashes: usize,
@@ -144,7 +144,7 @@ pub(in crate::zab) struct Cluster {
     next_link: u32,
     next_number: i64,
     pub(super) canonical: Vec<Txn>,
-    /// Leaders' epochs, with how much of `canonical` they have committed.
+    /// Each leader's epoch, with the length of `canonical` that it has committed.
     pub(super) growth: Vec<(Epoch, usize)>,
     pub(in crate::zab) marks: Marks,
 }
@@ -217,7 +217,7 @@ impl Cluster {
         (!ids.is_empty()).then(|| ids[self.random.below(ids.len())])
     }
 
-    /// Faults and work at random.
+    /// Runs `steps` random steps, each either a fault or normal work.
     pub(in crate::zab) fn run(&mut self, steps: usize) {
         for _ in 0..steps {
             match self.random.below(1000) {
@@ -235,7 +235,7 @@ impl Cluster {
         }
     }
 
-    /// No more faults: in the end all servers follow one leader and hold the same.
+    /// Runs without faults until all servers follow one leader and have the same log.
     pub(in crate::zab) fn heal(&mut self) {
         for id in self.ids() {
             if matches!(self.nodes[&id].role, Role::Down) {
@@ -308,7 +308,7 @@ impl Cluster {
         self.nodes.iter().map(node).collect::<Vec<_>>().join("; ")
     }
 
-    // What may happen.
+    // The events that the scheduler chooses from.
 
     fn deliver_somewhere(&mut self) {
         let full: Vec<_> = self
@@ -321,7 +321,7 @@ impl Cluster {
             return;
         }
         let (id, to_leader, _) = full[self.random.below(full.len())];
-        // A packet rarely comes alone.
+        // Deliver several packets at once, as a real network often does.
         for _ in 0..=self.random.below(4) {
             let Some(wire) = self.wires.get_mut(&id) else { return };
             let queue = if to_leader { &mut wire.to_leader } else { &mut wire.to_learner };
@@ -335,7 +335,7 @@ impl Cluster {
         let now = self.now;
         let is_end = matches!(message, Message::Closed);
         if is_end && let Some(wire) = self.wires.get_mut(&id) {
-            // What this end has on the way is lost, except that it hung up too.
+            // Messages in flight from this end are lost, except for its own close notification.
             let back = if to_leader { &mut wire.to_learner } else { &mut wire.to_leader };
             back.retain(|message| matches!(message, Message::Closed));
         }
@@ -398,7 +398,7 @@ impl Cluster {
         }
         let id = ids[self.random.below(ids.len())];
         if self.random.chance(20) {
-            // A leader falls silent for all, and does not know it.
+            // Cut a leader off from all its learners without notifying it.
             let leader = self.wires[&id].leader;
             let all: Vec<_> = self.wires.iter().filter(|(_, wire)| wire.leader == leader).map(|(id, _)| *id).collect();
             all.into_iter().for_each(|id| self.cut_wire(id, 0));
@@ -408,7 +408,8 @@ impl Cluster {
         }
     }
 
-    /// `ends`: 0, only the learner finds out at once; 1, only the leader; else both. The other one has its clock.
+    /// Cuts a link. `ends` selects the side that notices at once: 0 the learner, 1 the leader, otherwise both. A side
+    /// that does not notice must time out.
     fn cut_wire(&mut self, id: LinkId, ends: usize) {
         let (keep_up, keep_down) = (self.random.below(4), self.random.below(4));
         let wire = self.wires.get_mut(&id).expect("it was listed");
@@ -490,7 +491,7 @@ impl Cluster {
             learner.request(SessionId(7), 1, OpCode::CREATE, Bytes::from_static(b"/a"), Vec::new());
             return self.carry_out(id);
         }
-        // Mostly at the newest leader, so that an old one that does not know it has nothing to wait for.
+        // Mostly write to the newest leader, so that a replaced leader often has no uncommitted proposals to wait for.
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {
@@ -624,7 +625,7 @@ impl Cluster {
         let piece = if self.random.chance(50) { 1 } else { usize::MAX };
         let node = self.node(id);
         assert!(node.log == node.disk.log, "a term begins with everything durable");
-        // All of the log is applied; the ring holds some of its end.
+        // The whole log is applied, and the ring holds its last records.
         node.applied = node.log.len();
         let first = node.log.len().saturating_sub(keep);
         let base = first.checked_sub(1).map_or(Zxid::ZERO, |index| node.log[index].0);
@@ -683,7 +684,7 @@ impl Cluster {
         node.role = Role::Looking;
     }
 
-    /// Closes the links and drops the machine.
+    /// Closes the server's links and drops its state machine.
     fn leave(&mut self, id: ServerId) {
         let links: Vec<_> = self.wires.iter().filter(|(_, wire)| wire.leader == id || wire.learner == id).collect();
         let links: Vec<_> = links.into_iter().map(|(link, wire)| (*link, wire.leader == id)).collect();
@@ -709,7 +710,7 @@ impl Cluster {
                 _ => {}
             }
         }
-        // The epochs are in files of their own: they may get there before records that were given to the disk earlier.
+        // The epochs have their own files, so they may become durable before records that were queued earlier.
         let is_record = |op: &DiskOp| matches!(op, DiskOp::Append(_));
         let overtaken = match op {
             DiskOp::Epochs(..) => node.queue.iter().rev().take_while(|op| is_record(op)).take(overtakes).count(),
@@ -718,7 +719,7 @@ impl Cluster {
         node.queue.insert(node.queue.len() - overtaken, op);
     }
 
-    // The actions of the machines.
+    // Performs the actions of the state machines.
 
     fn carry_out(&mut self, id: ServerId) {
         loop {
@@ -737,7 +738,7 @@ impl Cluster {
         self.sweep();
     }
 
-    /// Forgets links that have no end any more.
+    /// Removes links that are closed at both ends.
     fn sweep(&mut self) {
         self.wires.retain(|id, wire| {
             let is_used = || matches!(&self.nodes[&wire.learner].role, Role::Learning(_, own, _) if own == id);
@@ -828,7 +829,7 @@ impl Cluster {
         let Role::Learning(learner, link, snapshot) = &mut node.role else { unreachable!() };
         match action {
             LearnerAction::SaveEpochs { accepted, current } => {
-                // As ZOOKEEPER-4643: the epoch of a history that is not there yet.
+                // Reproduce ZOOKEEPER-4643: save the epoch before its history is durable.
                 let current = if self.fault == Fault::EpochBeforeHistory { current.or(accepted) } else { current };
                 self.queue_for_disk(id, DiskOp::Epochs(accepted, current));
             }

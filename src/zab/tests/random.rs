@@ -1,6 +1,6 @@
 //! A seeded random number generator.
 
-/// splitmix64: all that is random here.
+/// A splitmix64 generator, the only source of randomness in these tests.
 pub(in crate::zab) struct Random(pub(in crate::zab) u64);
 
 impl Random {

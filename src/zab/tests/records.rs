@@ -10,25 +10,25 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketReader, QuorumPacket};
 use crate::wire::txn::{self, TxnHeader, TxnRecord};
 
-/// A transaction: two with one zxid differ in the number.
+/// A transaction: its zxid, and a number that distinguishes transactions with the same zxid.
 pub(in crate::zab) type Txn = (Zxid, i64);
 
-/// As a leader proposes it.
+/// Encodes a transaction as a leader proposes it.
 pub(in crate::zab) fn record((zxid, number): Txn) -> Bytes {
     let mut out = Vec::new();
-    // The shortest transaction that there is: a refusal.
+    // Use an error transaction, because it is the shortest kind.
     let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(number), op: OpCode::ERROR };
     TxnRecord { header, txn: txn::Txn::Error { err: ErrorCode::NO_NODE }, digest: None }.encode(&mut out);
     out.into()
 }
 
-/// Which one it is.
+/// Decodes the transaction from a record.
 pub(super) fn txn(record: &Bytes) -> Txn {
     let header = TxnHeader::decode(&mut Reader::new(record)).expect("a record of ours");
     (header.zxid, header.time.0)
 }
 
-/// Through the bytes, in two pieces.
+/// Encodes a packet and decodes it again, feeding the bytes to the reader in two pieces.
 pub(super) fn through_wire(packet: &QuorumPacket) -> QuorumPacket {
     let mut bytes = Vec::new();
     packet.encode(&mut bytes);

@@ -1,4 +1,4 @@
-//! The leader's records on their way to a learner's log.
+//! Records received from the leader that the learner has not yet handed to its log.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ const HELD_BYTES_MAX: u64 = 128 << 20;
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
 /// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot
-/// transfer follow it, possibly faster than the disk can log them.
+/// transfer arrive right after it, possibly faster than the disk can log them.
 pub(crate) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
 
 /// Collects records into batches, and holds the batches until the log has space.

@@ -94,7 +94,7 @@ impl Forwarding {
         }
     }
 
-    /// Sends a `sync` for this server itself, in the name of `session`.
+    /// Sends a `sync` for this server's own use, with the id of `session`.
     pub(super) fn send_own_sync(&mut self, zab: &mut Learner, session: SessionId) {
         let mut path = Vec::new();
         path.put_ustring(CONFIG_PATH);

@@ -12,7 +12,7 @@ use crate::zab::{Learner, LearnerPhase};
 /// Holds back the answer to a client's reconfiguration, and a planned step down, until the configuration is saved.
 #[derive(Default)]
 pub(super) struct Reconfiguration {
-    /// The session that asked for the reconfiguration that was committed last, if its client is this server's.
+    /// The session that requested the last committed reconfiguration, if its client is connected to this server.
     requested_by: Option<SessionId>,
     /// Whether the open batch holds the answer to that client.
     is_answer_open: bool,
@@ -33,8 +33,9 @@ impl Reconfiguration {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum)
     }
 
-    /// Call this when a configuration is activated. If a client of this learner asked for it, and the leader stays,
-    /// returns the session in whose name the caller must send a `sync`. The answer to the client waits for that `sync`.
+    /// Call this when a configuration is activated. If a local client requested it and the leader is unchanged, returns
+    /// the client's session. The caller must then send a `sync` with that session id, and the client's response waits
+    /// for the `sync`.
     ///
     /// The leader answers the `sync` when a quorum has answered a later ping or acknowledged a later proposal. A new
     /// leader could not give that confirmation.

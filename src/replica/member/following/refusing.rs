@@ -1,13 +1,14 @@
-//! A member refuses to follow a leader whose state would replace its data with a history that does not contain it.
+//! A member refuses to follow a leader if adopting the leader's unrelated history would delete the member's data.
 //!
 //! If several members lost their disks, they may have elected a leader without data, and ZAB alone would delete the data of the next member
 //! that joins. So each history has an id ([`HistoryId`]), which members save with the data. If the leader's id differs, or this server was
 //! standalone until now, the member accepts only a whole snapshot from it, no single records ([`crate::zab::Learner`]). The snapshot shows
 //! whether it contains this member's data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
-//! Two unrelated histories can also meet in an election, when all servers start together. Then the votes have decided by epoch and length,
-//! so the member follows, and the storage keeps the replaced files. There are two exceptions. A history that began later never replaces an
-//! older one, even if it has reached a later epoch. And data of a standalone server has no epoch that a vote could compare.
+//! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
+//! by epoch and length, so the member follows, and the storage keeps the replaced files. There are two exceptions. A
+//! history that began later never replaces an older one, even if it has reached a later epoch. A standalone server's
+//! data is not replaced either, because it has no epoch that a vote could compare.
 //!
 //! A member that has refused keeps its data, serves no clients and sits out elections, so the others continue without
 //! it. It periodically looks for a leader again, without a vote, because the operator may have changed the ensemble's
@@ -27,8 +28,8 @@ pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<E
     (is_taken_over && leaders != HistoryId::UNKNOWN).then_some(leaders)
 }
 
-/// Saves the leader's history id. It is normally saved with the epoch, but a member that rejoins within an epoch saves
-/// none.
+/// Saves the leader's history id. The id is normally saved with the epoch, but a member that rejoins within the same
+/// epoch does not save an epoch.
 pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     let leaders = zab.leaders_history();
     if leaders != HistoryId::UNKNOWN && leaders != cx.disk.epochs().history {
@@ -56,7 +57,8 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
             && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
-/// This member's data, if the leader has another history and an earlier epoch, so that it cannot even send its state.
+/// The local data that would be lost to a leader with a different history and an earlier epoch. Such a leader cannot
+/// even send its snapshot.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     let is_younger = zab.epoch() == Epoch(0)
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

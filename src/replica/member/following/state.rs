@@ -52,7 +52,8 @@ pub(crate) struct Following {
     reconfiguration: Reconfiguration,
     /// Pings of the leader that wait until a configuration is saved.
     unanswered_pings: u32,
-    /// Records that are not yet durable: the last zxid, creation time and length of each run with equal times.
+    /// Records that are not yet durable, grouped by creation time. Each entry has the group's last zxid, time and
+    /// record count.
     unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
 }
 
@@ -116,7 +117,7 @@ impl Following {
         self.end_doubt_if_proven(cx);
     }
 
-    /// Removes the mark, so that this member votes, if everything that came before UPTODATE is durable.
+    /// Removes the in-doubt mark once everything received before UPTODATE is durable. The member may then vote again.
     fn end_doubt_if_proven(&mut self, cx: &mut Context<'_>) {
         if let Phase::Serving { proves_at } = &mut self.phase
             && proves_at.take_if(|at| cx.core.log_durable() >= *at).is_some()
@@ -134,9 +135,10 @@ impl Following {
     /// Reconnects to the same leader, without an election, to request a snapshot because its records do not match the
     /// local history.
     ///
-    /// A follower that hides its history does not count towards the quorum that establishes an epoch. This leader
-    /// already has that quorum, but a newly elected one might need this server for it. In seed 452268 of the simulator
-    /// two members were left. Attempts failed alternately because this one hid its history and because it did not.
+    /// A follower that requests a snapshot hides its history, and so does not count towards the quorum that establishes
+    /// an epoch. This leader already has that quorum, but a newly elected one might need this server for it. In seed
+    /// 452268 of the simulator, only two members were left. Their attempts failed in turn: one because this server hid
+    /// its history, the next because it did not.
     pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
         cx.handover.request_snapshot_from(self.zab.leader());
         StepDown::because(format!("{why}: requesting a snapshot"))
@@ -489,7 +491,7 @@ impl Following {
     }
 }
 
-/// Applies a record to the newest state while this server has no clients to tell.
+/// Applies a record to the newest state without responses or watch events, because this server has no clients yet.
 fn apply_silently(core: &mut Core, record: &[u8]) -> Result<(), FollowError> {
     let now = core.now().instant;
     log_if_mismatch(&core.pipeline_mut().follow(now, record, &mut Vec::new())?);

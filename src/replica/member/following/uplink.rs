@@ -1,4 +1,5 @@
-//! A learner's connection to its leader: splits its bytes into packets and snapshots, and buffers the packets for it.
+//! A learner's connection to its leader: splits incoming bytes into packets and snapshots, and buffers outgoing
+//! packets.
 
 use std::time::Duration;
 

@@ -29,7 +29,7 @@ pub(super) struct Waiting {
     op: OpCode,
     /// Whether reads of the session wait for the state before this write.
     after_read: bool,
-    /// When it went to the leader, if it did.
+    /// When the request was forwarded to the leader, if it was.
     sent: Option<Instant>,
     /// The error to return, if this server knows a more precise one than the leader.
     refused: Option<ErrorCode>,
@@ -39,7 +39,7 @@ pub(super) struct Waiting {
     answer: Option<Answer>,
 }
 
-/// An answer that waits for its turn.
+/// A response that waits for the responses to earlier requests.
 #[derive(Debug)]
 pub(super) struct Answer {
     frame: Vec<u8>,
@@ -68,7 +68,7 @@ impl Waiting {
         Self { after_read: write.after_read, ..Self::new(write.connection, write.xid, write.op) }
     }
 
-    /// Keeps what the response needs besides the leader's transaction.
+    /// Stores the data that the response needs in addition to the leader's transaction.
     pub(super) fn forwarded(self, refused: Option<ErrorCode>, create2s: Vec<u32>) -> Self {
         Self { refused, create2s, ..self }
     }
@@ -258,7 +258,7 @@ mod tests {
         lines.push_sync(SESSION, waiting(2, OpCode::SYNC), Some("/a".to_owned()));
         lines.push(SESSION, waiting(3, OpCode::SET_DATA));
         lines.push(SESSION, waiting(4, OpCode::SET_DATA).answered(b"four".to_vec(), false));
-        // The sync is back before the write that was sent before it.
+        // The leader answers the sync before the earlier write.
         assert_eq!(lines.sync_done(Zxid(9)), Some(SESSION));
         assert!(lines.pop_answered(SESSION).is_none());
         assert!(lines.front(SESSION, 3).is_none(), "a transaction of a later request answers nothing now");

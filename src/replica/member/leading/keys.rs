@@ -21,7 +21,8 @@ pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
     zab.plan_key(core.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
 }
 
-/// Follows up on the transaction `zxid` that carries out `plan`. `was_in_use` describes the key before it.
+/// Call this after creating the transaction `zxid` that carries out `plan`. `was_in_use` is whether the key was in use
+/// before that transaction.
 pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxid, was_in_use: bool) {
     zab.key_proposed(plan);
     match plan {

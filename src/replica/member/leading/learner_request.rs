@@ -21,15 +21,15 @@ impl LearnerRequest {
         Self { request, identities, owner: Owner::learner(link.0) }
     }
 
-    /// Records that the session now belongs to `owner`. If that is another connection, the request fails when its turn
-    /// comes, even if the session has returned by then.
+    /// Records that the session now belongs to `owner`. If the request came from a different owner, it fails when it is
+    /// processed, even if the session has moved back by then.
     pub(super) fn note_session_owner(&mut self, owner: Owner) {
         if self.owner != owner && self.owner != Owner::BARRED {
             self.owner = Owner::MOVED;
         }
     }
 
-    /// Makes the request fail, because its sender may not make it.
+    /// Marks the request to fail, because its sender is not allowed to send it.
     pub(super) const fn bar(&mut self) {
         self.owner = Owner::BARRED;
     }

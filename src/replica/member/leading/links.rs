@@ -1,4 +1,4 @@
-//! The leader's connections to its learners: splits their bytes into packets, and buffers the packets for them.
+//! The leader's connections to its learners: splits incoming bytes into packets, and buffers outgoing packets.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ struct Link {
 /// The state of a connection's first packet.
 enum Greeting {
     Awaited,
-    /// It waits for the addresses of the server that it names ([`Action::LookUpMember`]).
+    /// The packet is held until the addresses of the server id that it claims are resolved ([`Action::LookUpMember`]).
     Contested(ServerId, QuorumPacket),
     Delivered,
 }
@@ -125,7 +125,7 @@ impl Links {
         }
     }
 
-    /// Releases one of the first packets that wait for the addresses of `server`.
+    /// Takes one held first packet that claims the id `server`.
     pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
         let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
         match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {
@@ -156,7 +156,7 @@ impl Links {
         }
     }
 
-    /// Records how many synchronizations are in progress when one starts, or ends (`None`).
+    /// Call this when a synchronization starts or ends (`None`). Records how many are in progress.
     pub(super) fn note_syncing(&mut self, core: &mut Core, link: LinkId, syncing: Option<SyncKind>) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         let before = std::mem::replace(&mut entry.syncing, syncing);

@@ -15,8 +15,8 @@ pub(super) struct Proposals {
     open: Vec<u8>,
     /// Their zxids, and where each ends.
     open_ends: Vec<(Zxid, usize)>,
-    /// Proposed records, in order. ZAB has its own queue, but forgets a record before it reports the commit, and
-    /// forgets all when it gives up. The history needs them in both cases.
+    /// Proposed records, in order. ZAB has its own queue, but drops a record before reporting its commit, and drops all
+    /// records when the leader steps down. The history needs the records in both cases.
     proposed: VecDeque<(Zxid, Bytes)>,
 }
 

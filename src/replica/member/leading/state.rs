@@ -59,8 +59,9 @@ enum Phase {
     Establishing,
     /// Serves clients and creates transactions.
     Established,
-    /// A reconfiguration designated another leader, and this one waits for its learners to leave. It creates no more
-    /// transactions, but keeps its clients. It has none if it inherited that reconfiguration.
+    /// A reconfiguration designated another leader, and this server waits for its learners to leave. It creates no more
+    /// transactions, but keeps its clients. It has no clients if it inherited the reconfiguration from an earlier
+    /// leader.
     Retiring { was_established: bool },
 }
 
@@ -223,7 +224,7 @@ impl Leading {
 impl Leading {
     pub(crate) fn tick(&mut self, now: Instant, tick: Duration, history: &History) {
         self.zab.tick(now);
-        // The shards have closed the others by now.
+        // The shards have already closed the connections of older entries.
         self.left.retain(|_, (since, _)| now.since(*since) <= 2 * tick);
         self.zab.look_into_log(history);
     }
@@ -281,7 +282,7 @@ impl Leading {
             }
             // Extends a learner's deadline while its snapshot transfer makes progress.
             Event::LinkProgress(link) => self.zab.sync_progress(cx.now(), link),
-            // The kernel has taken what was sent to this learner, so it gets more.
+            // The kernel has accepted the data queued for this learner, so the leader can send more.
             Event::LinkSent(link) => self.zab.sent(cx.now(), link, cx.history),
             Event::LinkClosed(link) => self.forget_link(cx.core, link),
             Event::MemberAddresses(server, addresses) => self.decide_contests(cx, server, &addresses)?,
@@ -655,8 +656,9 @@ impl Leading {
 
     /// Call this after each request. A reconfiguration ends its batch, because later records need a different quorum.
     ///
-    /// The proposal is sent while this server saves the configuration. If saving fails and the new configuration has no quorum without this
-    /// server, the members that acknowledged it elect no leader until this server can save it.
+    /// The proposal is sent while this server saves the configuration. Suppose that the save fails and the new
+    /// configuration has no quorum without this server. Then the members that acknowledged it cannot elect a leader
+    /// until the save succeeds.
     fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
         let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };
         if let Some(zxid) = cx.core.open().last() {

@@ -51,8 +51,8 @@ pub(super) fn contested(
     rival(zab, links, now, link, server).map(|_| server)
 }
 
-/// The address from which `server` is already connected, if it differs from this link's, and whether that connection is
-/// following.
+/// If `server` is already connected from an address other than this link's, returns that address and whether the
+/// existing connection is following.
 fn rival(zab: &Leader, links: &Links, now: Instant, link: LinkId, server: ServerId) -> Option<(SocketAddr, bool)> {
     let (present, follows) = zab.present(now, server)?;
     let (peer, present) = (links.peer(link)?, links.peer(present)?);
@@ -92,7 +92,7 @@ pub(super) fn log_if_stranger(zab: &Leader, links: &Links, link: LinkId) {
     }
 }
 
-/// Whether the leader trusts nothing that this learner says about its clients.
+/// Whether the leader distrusts everything that this learner reports about its clients.
 pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
     zab.stranger(link).is_some() && cx.strangers() != Strangers::Accepted
 }
@@ -124,7 +124,7 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     is_held_here
 }
 
-/// Whether a learner may use this session: a stranger only if nobody else holds it.
+/// Whether a learner may use this session. A stranger may use it only if it has no other owner.
 pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, session: SessionId) -> bool {
     if !is_limited(zab, cx, link) {
         return true;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::replica::member::disk::Disk;
 
-/// These lose their leader, server 3, which is gone from then on if `up` does not name it.
+/// Disconnects `learners` from their leader, server 3. That server stays down unless `up` lists it.
 fn lose_leader(world: &mut World, learners: &[i64], up: &[i64]) {
     for id in learners {
         let dial = world.links.remove(id).unwrap().0;
@@ -17,7 +17,7 @@ fn epochs(world: &World, id: i64) -> Epochs {
     member(&world.servers[&id]).disk().epochs()
 }
 
-/// Changes what server 1 believes to have saved.
+/// Changes server 1's in-memory copy of its saved epochs.
 fn change_epochs(world: &mut World, change: impl FnOnce(Epochs) -> Epochs) {
     let (_, cx) = split(world.servers.get_mut(&1).unwrap());
     *cx.disk = Disk::new(change(cx.disk.epochs()));
@@ -38,7 +38,8 @@ fn a_marked_member_waits_for_all_and_says_so_unless_the_operator_calls_it_new() 
     }
 }
 
-/// After an upgrade from a release without names it joins within an epoch.
+/// After an upgrade from a release without history ids, a member rejoins within the same epoch. It must still save the
+/// id.
 #[test]
 fn a_member_takes_over_the_name_of_the_history_within_an_epoch() {
     let mut world = World::new();

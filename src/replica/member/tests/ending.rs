@@ -5,17 +5,18 @@ use super::*;
 const OTHER: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
 
 impl World {
-    /// Two ephemerals are deleted at once here, and an epoch has so many transactions.
+    /// Creates an ensemble that deletes two ephemerals per transaction, with at most `epoch_txns_max` transactions per
+    /// epoch.
     fn with_steps(epoch_txns_max: u32) -> Self {
         Self::with("participant", pipeline::Options { ending_step: 2, epoch_txns_max, ..pipeline::Options::default() })
     }
 
-    /// A client's session on this server, with seven ephemerals.
+    /// Opens a session on this server, and creates seven ephemerals.
     fn open_with_ephemerals(&mut self, id: i64) -> SessionId {
         let session = self.open_session_for(id, 4_000);
         for xid in 1..=7 {
             let (mut body, item) = creation(session, xid, &format!("/{xid}"), b"");
-            // Its flags.
+            // Set the ephemeral flag.
             *body.last_mut().unwrap() = 1;
             self.ask(id, item, body);
         }
@@ -35,7 +36,7 @@ impl World {
     }
 }
 
-/// Apache's servers would let a session live on whose end has begun.
+/// An Apache server that became leader would keep a partly closed session alive.
 #[test]
 fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_them() {
     for are_apaches in [false, true] {
@@ -64,7 +65,7 @@ fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_th
             world.run(200);
             world.check_all_is_gone();
             let tree = world.servers[&3].published_version();
-            // The others' three, and one or five for the end.
+            // The other clients account for three transactions, and the close for one or five.
             assert_eq!(tree.zxid().0 - before.0, if are_apaches { 4 } else { 8 });
             for (other, _) in &others {
                 let made = tree.znode(&format!("/by-{other}-beside-{id}")).expect("others are served").stat().czxid;
@@ -100,7 +101,7 @@ fn a_session_that_expires_loses_its_connection_when_its_end_begins() {
 /// The epoch runs out in the middle of the close, so the leader steps down.
 #[test]
 fn the_next_leader_completes_a_long_end() {
-    // The session and its ephemerals are eight transactions, its end five.
+    // Creating the session and its ephemerals takes eight transactions, and closing it takes five.
     for epoch_txns_max in 8..=13 {
         for asks in [false, true] {
             let mut world = World::with_steps(epoch_txns_max);

@@ -5,13 +5,13 @@ use crate::replica::member::context::StepDown;
 use crate::replica::member::transitions;
 
 impl World {
-    /// The disk of a server has room for what it has, and for a little of sessions.
+    /// Fills a server's disk, leaving only enough log space for a few session records.
     fn fill(&mut self, id: i64) {
         let room = self.logs[&id].0 + (64 << 10);
         self.room(id, room, true);
     }
 
-    /// What a client of this server asks to create, without its answer.
+    /// Sends a create request to this server, without checking the response.
     fn ask_for(&mut self, id: i64, session: SessionId, xid: i32, path: &str) {
         let (bodies, item) = creation(session, xid, path, b"data");
         let now = self.now();

@@ -7,7 +7,7 @@ use crate::wire::connect::Password;
 const SECOND: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
 
 impl World {
-    /// Three servers, of which these can use keys.
+    /// Creates three servers. Only those in `ids` support keys.
     fn with_keys(ids: &[i64]) -> Self {
         let mut world = Self::with("participant", pipeline::Options::default());
         for id in ids {
@@ -18,7 +18,7 @@ impl World {
         world
     }
 
-    /// A server ends, and another begins in its place with an empty disk.
+    /// Replaces a server with a new one that has an empty disk.
     pub(super) fn replace(&mut self, id: i64, uses_keys: bool) {
         if let Some((_, leader, link)) = self.links.remove(&id) {
             self.events.push_back((leader, Event::LinkClosed(link)));
@@ -35,7 +35,7 @@ impl World {
 
     fn connects(&mut self, id: i64, connect: Connect) -> Option<(SessionId, Password)> {
         let replies = self.ask(id, ShardItem::Connect(connect), Vec::new());
-        // Others close connections that the session has left.
+        // Skip the other replies, which close the session's previous connections.
         let answer = replies.iter().find_map(|(kind, _)| match kind {
             ReplyKind::Opened { session, password, .. } => Some(Some((*session, *password))),
             ReplyKind::Refused => Some(None),
@@ -48,13 +48,13 @@ impl World {
         self.connects(id, Connect::new_session(CONNECTION, 60_000)).expect("a session")
     }
 
-    /// The response to a client that connects to this server with a password. There is none if the password is wrong.
+    /// Resumes a session on this server. Returns the password in the response, or `None` if `password` is rejected.
     fn comes(&mut self, id: i64, session: SessionId, password: Password) -> Option<Password> {
         let connect = Connect { session, password: Some(password), ..Connect::new_session(SECOND, 60_000) };
         self.connects(id, connect).map(|(_, password)| password)
     }
 
-    /// Whether this server has closed the connection of its first client since it was last asked something.
+    /// Whether this server has closed its first client's connection since the last request.
     fn has_closed(&self, id: i64) -> bool {
         let published = self.told.get(&id).into_iter().flatten().filter_map(|message| match message {
             ToShard::Published(published) => Some(published),

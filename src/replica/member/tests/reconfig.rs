@@ -1,4 +1,4 @@
-//! Reconfigurations of three whole servers.
+//! Reconfiguration of an ensemble of three replicas.
 
 use super::*;
 use crate::replica::event::Reloaded;
@@ -8,7 +8,7 @@ use crate::wire::request::ReconfigRequest;
 use crate::wire::txn::{Txn, TxnHeader};
 
 impl World {
-    /// Asks a server for a reconfiguration; the error, and the configuration that is the answer.
+    /// Sends a `reconfig` request to a server. Returns the error code and the configuration in the response.
     pub(super) fn reconfig(
         &mut self,
         id: i64,
@@ -106,18 +106,19 @@ fn a_leader_that_is_removed_is_followed_by_the_one_that_it_names_and_follows_it(
     for id in 1..=3 {
         assert_eq!(world.membership(id).to_text(), text, "server {id}");
     }
-    // Two decide, without the third.
+    // Servers 1 and 2 form a quorum without server 3.
     world.up.remove(&3);
     world.run(500);
     let session = world.open_session(2);
     world.create(2, session, 1, "/a");
 }
 
-/// Its clients must find out, because the other servers will expire their sessions and release their locks.
+/// The removed leader must disconnect its clients, because the other servers will expire their sessions and release
+/// their locks.
 #[test]
 fn a_leader_that_is_removed_and_alone_serves_nobody() {
     let mut world = led();
-    // Whom it turns to hangs up on it.
+    // Every leader that server 3 connects to closes the connection.
     world.refused.insert(3, 0);
     let (err, _) = world.reconfig(3, 1, None, Some("3"));
     assert_eq!(err, 0);
@@ -126,7 +127,8 @@ fn a_leader_that_is_removed_and_alone_serves_nobody() {
     assert_eq!((world.servers[&3].standing(), world.stood[&3]), (Standing::Looking, Standing::Looking));
 }
 
-/// Its acknowledgement would count as that of a server that goes by the new configuration after a restart.
+/// The member must not acknowledge the configuration, because that would promise that it still uses the configuration
+/// after a restart.
 #[test]
 fn a_member_that_cannot_save_a_configuration_leaves_until_it_can() {
     let mut world = led();
@@ -190,7 +192,7 @@ fn a_follower_observes_and_votes_again() {
     assert_eq!(err, 0);
     world.run(1_500);
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
-    // It counts: the leader and it are a quorum of three.
+    // Server 1 counts as a voter: with the leader it forms a quorum of the three servers.
     world.up.remove(&2);
     world.run(500);
     let session = world.open_session(1);

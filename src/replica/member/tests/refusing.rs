@@ -26,7 +26,7 @@ fn tree_of_epoch(options: &pipeline::Options, epoch: u32) -> Tree {
     tree
 }
 
-/// Three servers, of which the first has data, and these are up.
+/// Creates three servers, of which only server 1 has data. The servers in `up` are running.
 fn grown(up: &[i64]) -> World {
     let mut world = World::new();
     let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
@@ -54,7 +54,7 @@ fn data_of_a_server_that_stood_alone_is_not_replaced_by_a_history_without_it() {
         }
         world.up.insert(1);
         let waits = [Standing::Looking, Standing::Following, Standing::Leading];
-        // Also after it has tried again, several times.
+        // Server 1 still refuses after several retries.
         for _ in 0..3 {
             world.run(100_000);
             assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "after {writes} writes");
@@ -92,7 +92,7 @@ fn its_data_is_everybodys_if_it_is_up_in_time() {
     }
 }
 
-/// Server 1 was away while the two others lost their disks. `terms`: how many leaders there were before.
+/// Server 1 was down while the other two lost their disks. `terms` is the number of leaders before the loss.
 #[test]
 fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
     for terms in [1, 2] {
@@ -161,7 +161,7 @@ fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     }
 }
 
-/// The others must not take the leader's records for a continuation of their own history.
+/// The followers must not mistake the leader's records for a continuation of their own history.
 #[test]
 fn a_leader_without_a_history_id_does_not_take_that_of_a_younger_history() {
     let younger = HistoryId::beginning_at(1 << 41, 1);

@@ -15,7 +15,7 @@ impl World {
         world
     }
 
-    /// The client of a session comes to this server, over [`SECOND`].
+    /// Resumes a session on this server, over the connection [`SECOND`].
     fn come(&mut self, id: i64, session: SessionId) {
         let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
         self.told.clear();
@@ -26,7 +26,7 @@ impl World {
         assert!(matches!(replies.as_slice(), [ReplyKind::Opened { .. }]), "{replies:?}");
     }
 
-    /// What the shard of a server has been told to answer to this connection.
+    /// The replies that a server's shard has received for this connection.
     fn replies_to(&self, id: i64, connection: ConnectionId) -> impl Iterator<Item = &ReplyKind> {
         let published = self.told.get(&id).into_iter().flatten().filter_map(|message| match message {
             ToShard::Published(published) => Some(published),
@@ -42,13 +42,13 @@ impl World {
         self.run(500);
     }
 
-    /// Whether the shard of a server has been told to close this connection.
+    /// Whether a server's shard was instructed to close this connection.
     fn is_closed(&self, id: i64, connection: ConnectionId) -> bool {
         let is_left = |message: &ToShard| matches!(message, ToShard::Left(told) if *told == connection);
         self.is_closed_at_once(id, connection) || self.told.get(&id).into_iter().flatten().any(is_left)
     }
 
-    /// The same, without waiting for its client or for a tick.
+    /// Like `is_closed`, but the close must not wait for the client's next request or for a tick.
     fn is_closed_at_once(&self, id: i64, connection: ConnectionId) -> bool {
         let is_displaced = |message: &ToShard| matches!(message, ToShard::Displaced(told) if *told == connection);
         self.told.get(&id).into_iter().flatten().any(is_displaced)
@@ -81,7 +81,7 @@ fn the_end_of_a_session_reaches_its_connection_whoever_asks_for_it() {
         for (first, second) in PAIRS {
             let session = world.open_session(first);
             world.come(second, session);
-            // Apache lets a connection that the session has left end it.
+            // Apache accepts `closeSession` on a session's previous connection.
             let close = Write::alone(CONNECTION, session, 1, OpCode::CLOSE_SESSION, &[]);
             world.ask(first, ShardItem::Write(close), Vec::new());
             assert!(world.is_closed(second, SECOND), "{role}: closed by {first}, alive on {second}");
@@ -134,7 +134,8 @@ fn a_connection_that_the_session_has_left_does_not_keep_it_alive() {
     }
 }
 
-/// A learner ends a session of its own at once, and still owes it the leader's answers.
+/// A learner closes a local session at once, but must still deliver the leader's responses to the session's earlier
+/// requests.
 #[test]
 fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
     let mut world = World::with("participant", pipeline::Options::default());
@@ -159,7 +160,8 @@ fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
     assert!(matches!(kinds[..], [ReplyKind::Answer(_), ReplyKind::Last(_)]), "{kinds:?}");
 }
 
-/// The shards of a leader without a lease answer nobody. Apache's leader keeps answering, so its clients keep their sessions.
+/// Without a lease, a leader's shards answer no client. Apache's leader keeps answering, so its clients keep their
+/// sessions.
 #[test]
 fn time_without_a_lease_does_not_count_against_sessions() {
     let mut world = World::new();

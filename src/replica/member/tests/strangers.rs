@@ -1,4 +1,4 @@
-//! The limits on a fourth server that only its own configuration lists.
+//! The restrictions on a fourth server that appears only in its own configuration.
 
 use super::*;
 use crate::session::password;
@@ -6,7 +6,7 @@ use crate::wire::acl::{Acl, Id, Perms};
 use crate::wire::quorum::{ForwardedRequest, LearnerInfo, PacketType, QuorumPacket, revalidate_to_bytes};
 use crate::zab::LearnerRank;
 
-/// Three servers that 3 leads, and a fourth that has found them or not.
+/// Creates three servers led by server 3, and a fourth that has tried to join them.
 fn world(reconfig_enabled: bool, accept_unknown: bool) -> World {
     let options = pipeline::Options { reconfig_enabled, ..pipeline::Options::default() };
     let mut world = World::with("participant", options.clone());
@@ -39,7 +39,7 @@ impl World {
         self.servers[&3].published_version().znode(path).is_some()
     }
 
-    /// Server 4 sends the leader what no honest server would.
+    /// Sends the leader a forged packet from server 4.
     fn forge(&mut self, packet: &QuorumPacket) {
         let mut bytes = Vec::new();
         packet.encode(&mut bytes);
@@ -125,7 +125,7 @@ fn a_stranger_neither_ends_nor_takes_nor_forges_sessions_of_others() {
     }
     world.forge_request(forged, OpCode::CREATE_SESSION, &30_000_i32.to_be_bytes(), Vec::new());
     assert!(!world.is_live(forged), "the id is one that server 1 may give");
-    // Its own clients come, write and go.
+    // Server 4's own clients can connect, write and close their sessions.
     let session = world.open_session(4);
     assert!(world.creates(session, 1, "/mine", Vec::new()));
     world.forge_request(session, OpCode::CLOSE_SESSION, &[], Vec::new());
@@ -156,7 +156,8 @@ fn a_sync_of_a_moved_session_does_not_block_later_ones() {
     assert!(matches!(role, Role::Following(following) if !following.owes_answers(other)));
 }
 
-/// Without an answer the client would wait until its own timeout, and the next one with this session would get none either.
+/// Without a response, the client would wait until it times out. The next client with this session would get no
+/// response either.
 #[test]
 fn a_client_that_comes_to_a_joining_server_is_sent_on_and_keeps_its_session() {
     let mut world = world(true, false);
@@ -197,7 +198,7 @@ fn a_present_member_cannot_be_replaced_from_another_address() {
         world.has_addresses = has_addresses;
         assert_eq!(world.call(999, ELSEWHERE, 1), LearnerRank::Stranger, "closed");
         assert_eq!(world.standings()[0], Standing::Following);
-        // It moves to another machine, and its old connection is not closed.
+        // The member moves to another machine, and its old connection stays open.
         world.up.remove(&1);
         world.run(2_500);
         assert_eq!(world.call(999, ELSEWHERE, 1), LearnerRank::Voter);

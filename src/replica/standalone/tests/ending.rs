@@ -6,7 +6,7 @@ use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 const OTHER: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
 
-/// A server that deletes two ephemerals at once, and has this session with five.
+/// Creates a server that deletes two ephemerals per transaction. This session owns five ephemerals.
 fn with_session(session: SessionId, timeout_ms: i32) -> Replica {
     let options = pipeline::Options { ending_step: 2, ..pipeline::Options::default() };
     let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
@@ -43,7 +43,7 @@ fn step(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     told
 }
 
-/// Whose requests have been answered so far.
+/// The responses so far, each with its connection.
 fn answered(told: &[ToShard]) -> Vec<(ConnectionId, ReplyKind)> {
     let published = told.iter().filter_map(|message| match message {
         ToShard::Published(published) => Some(published),
@@ -53,7 +53,7 @@ fn answered(told: &[ToShard]) -> Vec<(ConnectionId, ReplyKind)> {
     replies.map(|reply| (reply.connection, reply.kind.clone())).collect()
 }
 
-/// 100,000 ephemerals kept everybody waiting for 0.3 s.
+/// Deleting 100,000 ephemerals in one transaction once blocked all clients for 0.3 s.
 #[test]
 fn requests_of_others_come_between_the_steps_of_a_long_end() {
     let session = SessionId(7);
@@ -96,7 +96,7 @@ fn a_long_end_that_was_interrupted_goes_on_after_the_restart() {
     assert_eq!(replica.core().pipeline().zxid(), Zxid(8), "it does not begin anew");
 }
 
-/// Many short ends at once take as long as a long one.
+/// Closing many small sessions at once takes as long as closing one large session.
 #[test]
 fn sessions_that_expire_together_end_a_few_at_a_time() {
     let mut replica = with_session(SessionId(7), 4000);

@@ -31,7 +31,8 @@ pub enum ReadError {
     /// Without extended types, TTL znodes look like ephemerals of lost sessions.
     #[error("the data has {0} TTL znodes, which would be deleted because extendedTypesEnabled is not set")]
     TtlDisabled(usize),
-    /// No earlier state of a member is known to be right, so later transactions from the leader cannot repair it.
+    /// A member's digests never matched, so no earlier state is known to be correct. Later transactions from the leader
+    /// cannot repair the tree.
     #[error("the tree matches no digest in the log: this member may have diverged from its ensemble")]
     Diverged {
         /// The last transaction.

@@ -15,7 +15,8 @@ pub enum Damage {
     /// Return an error.
     #[default]
     Refuse,
-    /// Stop before it, and also before a gap in the log or one that the digests reveal. The leader has the rest.
+    /// Stop before the corrupted record. Also stop before a gap that the zxids or the digests reveal. The leader sends
+    /// the remaining transactions.
     StopBefore,
     /// Discard all transactions after this zxid. Earlier corruption is an error.
     CutAt(Zxid),
@@ -47,7 +48,7 @@ pub(super) struct Replay {
     pub(super) digests: Digests,
     /// The last zxid before the first gap.
     pub(super) gap: Option<Zxid>,
-    /// The zxid of a damaged snapshot, until that transaction is applied.
+    /// The zxid of a damaged snapshot. It is cleared when the transaction with that zxid is applied.
     pub(super) awaited: Option<Zxid>,
     damage: Damage,
     /// All further records are dropped.
@@ -140,7 +141,7 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // The record is needed. If the next one claims its zxid, that one is a client's data.
+                        // The record is needed. A following record with the same zxid would only be client data.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });

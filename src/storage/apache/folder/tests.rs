@@ -41,7 +41,7 @@ impl Target for Memory {
     }
 }
 
-/// A folder of ours with a snapshot after the fifth of eight changes.
+/// A data folder in our format, with eight changes and a snapshot after the fifth.
 fn ours() -> SimDisk {
     let disk = SimDisk::new(1);
     let mut options = DurableTreeOptions::new(0x5eed);
@@ -164,7 +164,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // Earlier releases end after the first checksum. With 21 bytes more it could be one that writes only the last zxid there.
+        // Older releases stop after the first checksum. Exactly 21 more bytes look like a last-zxid trailer.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

@@ -29,7 +29,7 @@ fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
     }
     assert_eq!(*steps.last().expect("steps"), format!("remove {purged} 0"));
     assert!(!rig.core.is_purging());
-    // If this is interrupted, the next start removes the rest.
+    // If the purge is interrupted, the next start removes the remaining files.
     let mut files = rig.disk.files();
     files.insert(purged.clone(), vec![0; 4096]);
     let disk = SimDisk::with_files(files);
@@ -38,7 +38,8 @@ fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
     assert!(!disk.files().contains_key(&purged));
 }
 
-/// While a frame is on its way there is no pause between two steps: only the clock tells how long the device has had rest.
+/// While a frame is in flight, the core runs its steps back to back. So the pause between purge steps must be measured
+/// by the clock.
 #[test]
 fn pieces_of_what_is_purged_go_some_time_apart_and_keep_up_with_a_log_that_is_never_idle() {
     for (writes_at_once, records, frame_micros) in
@@ -58,7 +59,7 @@ fn pieces_of_what_is_purged_go_some_time_apart_and_keep_up_with_a_log_that_is_ne
             assert!(now < Instant(2_000_000), "{what}: {} pieces in two seconds", pieces.len());
             rig.append(records);
             rig.core.tell_time(now);
-            // As the log's thread does: without a wait while there is more to do.
+            // Like the log thread, do not wait while there is more work.
             for _ in 0..100 {
                 let again = rig.core.step(&mut rig.disk);
                 rig.disk.wait(false, &mut done).expect("no fault");
@@ -91,7 +92,7 @@ fn pieces_of_what_is_purged_go_some_time_apart_and_keep_up_with_a_log_that_is_ne
     }
 }
 
-/// The disk is so full that a file can get no other name.
+/// The disk is so full that even a rename fails.
 #[test]
 fn without_room_for_a_name_a_snapshot_is_given_up_and_old_files_go_at_once() {
     let mut rig = Rig::new(options());
@@ -148,14 +149,14 @@ fn a_busy_log_lets_one_slice_pass_a_frame() {
     assert!(worst <= 2, "{worst} slices between two frames");
 }
 
-/// A sync of the log also waits for snapshot data in the device's cache. That does not matter without writes. The
-/// snapshot must also hurry if the log outgrows it, or if the disk is full until it frees old files.
+/// A log sync also waits for snapshot data in the device's cache, so the snapshot pauses between slices. It does not
+/// pause if no client writes, if the log outgrows it, or if a full disk waits for its purge.
 #[test]
 fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
     for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (300, false, false), (1, true, false)] {
         let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
         if is_full {
-            // For this segment and a snapshot, but not for another segment.
+            // There is space for this segment and a snapshot, but not for another segment.
             rig.disk.set_capacity(Some(12 << 20));
         }
         rig.append(1);
@@ -187,14 +188,15 @@ fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
             has_rest,
             "{records} records a frame, full disk {is_full}: {rest:?} between two slices"
         );
-        // It is read back in larger pieces, and to look at what was read costs the device nothing.
+        // Verification is faster: it reads larger pieces, and checking the data needs no I/O.
         let check = now.since(*slices.last().expect("several"));
         let writing = slices[slices.len() - 1].since(slices[0]);
         assert!(!has_rest || check < writing * 3 / 4, "written in {writing:?}, checked in {check:?}");
     }
 }
 
-/// What clients overwrite takes memory for as long as the version is held, and reading a snapshot back may take as long as writing it.
+/// While a snapshot holds its version, data that clients overwrite stays in memory. So the version is released before
+/// verification, which may take as long as writing.
 #[test]
 fn a_snapshot_gives_up_its_version_when_everything_is_written() {
     struct Held {
@@ -229,7 +231,8 @@ fn a_snapshot_gives_up_its_version_when_everything_is_written() {
     assert!(checked > 0, "it is read back: {:?}", rig.disk.history());
 }
 
-/// Where a durable write is a call, no frame is on its way when the next batch is there already.
+/// If a durable write is a blocking call, no frame is ever in flight, and the next batch is already queued. Background
+/// work must still get its turn.
 #[test]
 fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_once() {
     let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
@@ -250,7 +253,7 @@ fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_o
             rig.disk.wait(!again, &mut done).expect("no fault");
             done.drain(..).for_each(|completion| rig.core.complete(completion));
         }
-        // Meanwhile one of the other operations ends.
+        // Meanwhile a background operation completes.
         rig.disk.wait(true, &mut done).expect("no fault");
         done.drain(..).for_each(|completion| rig.core.complete(completion));
         while let Some(report) = rig.core.poll_report() {
@@ -285,7 +288,7 @@ fn without_syncs_a_snapshot_is_published_under_load() {
     assert!(is_done, "it is never published");
 }
 
-/// At full speed, these writes would starve the clients that wait for the device.
+/// At full speed, zero-filling would starve the clients that wait for the device.
 #[test]
 fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() {
     const LEN: u64 = 8 << 20;
@@ -319,7 +322,7 @@ fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() 
     assert_eq!(zeros_in(&rig, 4), LEN);
 }
 
-/// The log that is written beside a snapshot has to be replayed at the next start.
+/// Records logged during a snapshot must be replayed at the next start.
 #[test]
 fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
     let mut rig = Rig::new(Options { segment_len: 32 << 20, ..options() });

@@ -23,7 +23,7 @@ fn a_part_of_the_log_is_read_while_it_grows() {
         rig.append(5);
         rig.settle();
     }
-    // A write that is under way, and a segment that is prepared, are not looked at.
+    // The reader ignores a write in flight and a preallocated segment.
     rig.append(5);
     rig.core.step(&mut rig.disk);
     for (after, through) in [(0, 300), (0, 1), (7, 8), (99, 250), (298, 300)] {
@@ -41,7 +41,7 @@ fn a_part_of_the_log_is_read_while_it_grows() {
     assert!(matches!(missing, StorageError::Missing { .. }), "{missing}");
 }
 
-/// Writes enough that a snapshot makes segments superfluous, and takes one.
+/// Writes enough records for a snapshot to make segments obsolete, then takes a snapshot.
 fn go_on(rig: &mut Rig) {
     for _ in 0..60 {
         rig.append(5);

@@ -90,7 +90,7 @@ fn a_server_ends_in_order_while_a_frame_waits_for_room() {
     check_images(&rig);
 }
 
-/// What a leader's state has replaced, and what other servers may need of the log.
+/// To free space, the core gives up the state that a leader's snapshot replaced, and the log kept for other servers.
 #[test]
 fn what_is_kept_goes_while_a_frame_waits_for_room() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });

@@ -1,4 +1,4 @@
-//! Segments of a disk with little room.
+//! Tests short segments on a disk with little free space.
 
 use super::*;
 use crate::storage::log::format::{RECORD_HEADER_LEN, batch_cost};
@@ -35,7 +35,7 @@ fn segments(rig: &Rig) -> Vec<u64> {
     files.filter(|file| segment_sequence(&file.name).is_some()).map(|file| file.len).collect()
 }
 
-/// Appends while there is room; how many batches that were.
+/// Appends batches until no space is left, and returns their number.
 fn fill(rig: &mut Rig) -> u32 {
     let mut batches = 0;
     loop {
@@ -58,7 +58,7 @@ fn a_small_disk_is_used_in_short_segments_and_again_when_old_ones_are_purged() {
     assert!(fill(&mut rig) > 20);
     assert!(segments(&rig).len() > 4, "{:?}", segments(&rig));
     rig.check(rig.next - 1);
-    // Another start finds them, and so does one with long segments only.
+    // A restart recovers the short segments, even if short segments are disabled.
     for options in [short(), Options { short_segments: None, ..short() }] {
         Rig::over(rig.disk.restart(), options).check(rig.next - 1);
     }
@@ -99,7 +99,7 @@ fn room_for_a_usual_record_is_told_however_short_the_segments_are() {
     }
 }
 
-/// Another server may have accepted it.
+/// The log must accept an unusually long record, because another server may already have accepted it.
 #[test]
 fn a_record_that_is_longer_than_usual_gets_a_segment_that_is_long_enough() {
     let mut rig = on_disk_of(600 << 10);

@@ -1,4 +1,4 @@
-//! The folder of the log is an older copy than that of the snapshots, or the other way round.
+//! Tests recovery when the log directory is an older copy than the snapshot directory, or the reverse.
 
 use super::*;
 use crate::storage::core::{self, Command, LogCore};
@@ -7,14 +7,15 @@ use crate::storage::log::{segment_name, segment_sequence};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// The number of records in the folders that are looked at.
+/// The record counts at which the tests take a copy of the folder.
 const MOMENTS: [i64; 13] = [0, 1, 2, 49, 50, 51, 99, 120, 149, 150, 199, 200, 240];
 
 fn how() -> core::Options {
     core::Options { segment_len: 64 << 10, record_len_max: 6000, snapshots_retained: 0, ..core::Options::default() }
 }
 
-/// The folder after so many writes, with a snapshot every fifty, and the tree's contents then.
+/// Maps each count in `MOMENTS` to the files and the tree's contents after that many writes. A snapshot is taken every
+/// 50 writes.
 fn history() -> BTreeMap<i64, (Files, Vec<String>)> {
     let mut disk = SimDisk::new(3);
     let Recovered { mut tree, log, .. } = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("empty");
@@ -36,7 +37,7 @@ fn history() -> BTreeMap<i64, (Files, Vec<String>)> {
     states
 }
 
-/// The log's files of one moment beside the snapshots of another.
+/// Combines the log files from one copy of the folder with the snapshots from another.
 fn mixed(log: &Files, snapshots: &Files) -> SimDisk {
     let log = log.iter().filter(|(name, _)| !is_beside_snapshots(name));
     let snapshots = snapshots.iter().filter(|(name, _)| is_beside_snapshots(name));
@@ -65,7 +66,7 @@ fn go_on(disk: &mut SimDisk, expected: &[String]) {
 #[test]
 fn a_log_that_ends_before_the_newest_snapshot_goes_on_behind_it() {
     let states = history();
-    // Within the first segment, at ends of segments, and behind older snapshots.
+    // The log ends within the first segment, at the end of a segment, or after an older snapshot.
     for moment in [1, 2, 49, 50, 51, 99, 120, 149, 199] {
         for newest in [50, 200].into_iter().filter(|newest| *newest > moment) {
             let mut disk = mixed(&states[&moment].0, &states[&newest].0);
@@ -88,7 +89,7 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
             let again = recover(&mut image, &Options::default(), &mut |_| {})
                 .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
             assert_eq!(contents(again.tree.view()), states[&200].1);
-            // Seed 11467 of the simulator: half of the new segment was in the way of the next start.
+            // Simulator seed 11467: a partly written new segment made the next start fail.
             LogCore::open(&mut image, how(), &again.log, 77)
                 .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
         }
@@ -105,7 +106,7 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
 fn a_member_is_in_doubt_behind_a_snapshot() {
     let states = history();
     let member = Options { is_member: true, ..Options::default() };
-    // An older copy of the log, and none at all.
+    // Test with an older copy of the log, and with no log.
     for log in [&states[&120].0, &Files::new()] {
         stays_in_doubt(&mixed(log, &states[&200].0), &member);
     }
@@ -161,7 +162,7 @@ fn a_gap_between_the_snapshots_and_the_log_is_an_error() {
     segments[..5].iter().for_each(|sequence| disk.lose(&segment_name(*sequence)));
     let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("a loss").to_string();
     assert!(error.contains("the newest snapshot is 0x32") && error.contains("are lost"), "{error}");
-    // One in the middle is gone.
+    // A segment in the middle of the log is missing.
     let disk = mixed(files, &states[&0].0);
     disk.lose(&segment_name(segments[1]));
     let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("a loss");

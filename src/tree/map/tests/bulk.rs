@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Some items with some names each, in some order, and their model.
+/// Generates random items, each with random child names. Returns their paths in arbitrary order, and their model.
 fn some_items(random: &mut Random, keys: u64) -> (Vec<String>, Model) {
     let mut model = Model::new();
     for _ in 0..keys {
@@ -25,7 +25,7 @@ fn shuffle<T>(random: &mut Random, items: &mut [T]) {
     }
 }
 
-/// All of a model in so many pieces, as threads would make them.
+/// Bulk-builds a map of the model from `pieces` separate pieces, as parallel loader threads would.
 fn build<const HASH: u8>(
     heap: &mut Heap,
     count: &Arc<AtomicU64>,
@@ -42,7 +42,7 @@ fn build<const HASH: u8>(
         for path in piece {
             let (value, of_item) = &model[path];
             some_items.push(item::<HASH>(count, path, *value));
-            // Two consecutive runs each.
+            // Split each item's names into two adjacent ranges.
             let from = before + some_names.len();
             of_item.iter().for_each(|&some| some_names.push(name::<HASH>(count, some)));
             let (middle, end) = (from + of_item.len() / 2, before + some_names.len());
@@ -63,7 +63,7 @@ fn build<const HASH: u8>(
     map
 }
 
-/// What each bucket holds, and each leaf without one, in the order of the map.
+/// Collects the keys of each bucket in trie order. A leaf outside any bucket forms a set of its own.
 fn buckets<E: Entry>(slot: Slot, key: &impl Fn(&E) -> String, all: &mut Vec<BTreeSet<String>>) {
     // SAFETY: the test's map is alive and not edited meanwhile.
     let entry = |slot: Slot| unsafe { &(*slot.as_leaf::<E>().as_ptr()).entry };
@@ -87,7 +87,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
         world.model = model.clone();
         world.check();
 
-        // The same trie as one by one, but for the order within buckets.
+        // Single inserts must build the same trie, except for the order within buckets.
         let mut other = World::<HASH>::new(seed);
         for path in &order {
             let (value, names) = &model[path];
@@ -104,7 +104,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
         assert_eq!(ours, theirs);
         other.end();
 
-        // The very same whatever the order, where no two hashes are equal.
+        // Without hash collisions, the map is identical for any input order.
         if HASH == GOOD {
             let walk = |world: &World<HASH>| -> Vec<(String, Vec<u64>)> {
                 let names = |item: &Item<HASH>| item.names.iter().map(|name| name.name).collect();

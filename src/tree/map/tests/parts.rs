@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// A version of which nothing is read but what this walk shows.
+/// A walk that is the only reader of its version.
 struct Walk<const HASH: u8> {
     map: Map<Item<HASH>>,
     pin: Pin,
@@ -17,7 +17,7 @@ impl<const HASH: u8> Walk<HASH> {
         Self { map: held.map, pin: held.pin, model: held.model, cursor }
     }
 
-    /// Goes on by so many entries, each of which has to be in the model; true if it has seen all.
+    /// Advances by `entries` entries and checks each against the model. Returns true when the walk is complete.
     fn go_on(&mut self, seed: u64, entries: u64) -> bool {
         let mut iter = self.map.iter_from(&self.cursor);
         for _ in 0..entries {

@@ -1,4 +1,4 @@
-//! A learner that is sent history at the pace of its connection, while clients write.
+//! Tests sending the history to a learner at the pace of its connection, while clients write.
 
 use super::*;
 use crate::zab::INSTALLING;
@@ -62,7 +62,7 @@ fn what_was_committed_meanwhile_comes_from_the_log_then_from_memory_then_live() 
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::PROPOSAL], "live");
 }
 
-/// A quorum of the others may be ahead of this server's disk.
+/// A quorum of followers may be ahead of this server's disk.
 #[test]
 fn only_what_is_durable_is_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();
@@ -84,13 +84,14 @@ fn only_what_is_durable_is_read_from_the_log() {
     assert_eq!(actions(&mut leader), [log, LeaderAction::TellWhenSent { link: B }]);
 }
 
-/// Says how far the learner on link B is, and gives back what that causes.
+/// Sends a progress ping from the learner on link B, and returns the resulting actions.
 fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec<LeaderAction> {
     leader.packet(now, B, packet(PacketType::PING, zxid), history);
     actions(leader)
 }
 
-/// A sent snapshot has only reached the kernel. Live traffic from then on once waited in memory.
+/// A snapshot that counts as sent may only have reached the kernel. Earlier versions queued live traffic in memory from
+/// that point on.
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();
@@ -130,14 +131,14 @@ fn a_learner_that_installs_is_not_late() {
     sign(&mut leader, NOW + step * 6, zxid(4, 7), &history);
     leader.tick(NOW + step * 7);
     assert!(!is_closed(&actions(&mut leader), B, ""), "also after NEWLEADER");
-    // Unless too much waits for it in memory.
+    // Pings stop extending the deadline once too much traffic is queued for the learner.
     leader.proposed_bytes += UNTAKEN_BYTES_MAX;
     sign(&mut leader, NOW + step * 7, zxid(4, 7), &history);
     leader.tick(NOW + step * 8);
     assert!(is_closed(&actions(&mut leader), B, "AwaitNewLeaderAck"));
 }
 
-/// Everybody who reaches the port can ask for a state and send pings.
+/// Any peer that reaches the port can request a snapshot and send pings.
 #[test]
 fn a_learner_that_reads_nothing_times_out_despite_its_pings() {
     let (mut leader, history) = sending_snapshot();
@@ -157,7 +158,7 @@ fn a_catching_up_learner_may_only_send_pings() {
     assert_eq!(leader.log_needed(), None);
 }
 
-/// Its state fits into the kernel's buffers, so it counts as sent although the server reads nothing.
+/// The snapshot fits into the kernel's buffers, so it counts as sent although the joining server reads nothing.
 #[test]
 fn a_joining_server_is_sent_nothing_between_new_leader_and_its_ack() {
     let (mut leader, mut history) = (established(), short_history());

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// As [`options`], with configurations that change.
+/// Like [`options`], with reconfiguration enabled.
 fn changing(last_seen: Option<&str>) -> Options {
     let last_seen = last_seen.map(|text| Arc::new(Membership::parse_text(text).unwrap()));
     Options { reconfig_enabled: true, last_seen, ..options() }
@@ -12,7 +12,7 @@ fn membership(text: &str, version: Zxid) -> Arc<Membership> {
     Arc::new(Membership { version: version.0, ..Membership::parse_text(text).unwrap() })
 }
 
-/// Established with servers 2 on A, 3 on B and the observer 4 on C.
+/// An established leader with server 2 on link A, server 3 on B and observer 4 on C.
 fn leading() -> Leader {
     let mut leader = Leader::new(changing(None), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     leader.link_opened(NOW, A);
@@ -106,13 +106,13 @@ fn an_observer_that_is_to_vote_counts_where_a_term_begins() {
     let caused = feed(&mut leader, C, ack(START));
     assert_eq!(caused[0], activate(&Arc::new(Membership::parse_text(text).unwrap()), 1));
     assert_eq!(leader.phase(), LeaderPhase::Established);
-    // The observer comes again as a follower, and has the time for that.
+    // The leader gives the observer time to reconnect as a follower.
     leader.tick(NOW + Duration::from_secs(1));
     leader.tick(NOW + Duration::from_secs(2));
     assert_eq!(leader.phase(), LeaderPhase::Established);
 }
 
-/// A voter that joins as an observer does not want to count.
+/// A voter that joins as an observer opts out of the quorum.
 #[test]
 fn a_voter_that_observes_does_not_count() {
     let mut leader = Leader::new(changing(None), NOW, Epoch(4), Epoch(4), zxid(4, 7));
@@ -121,7 +121,8 @@ fn a_voter_that_observes_does_not_count() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingEpochs);
 }
 
-/// Data was wiped, configuration files stayed: a lower epoch would make every reconfiguration older than what holds.
+/// The data was wiped but the configuration files were kept. A lower epoch would make every reconfiguration older than
+/// the active configuration.
 #[test]
 fn the_epoch_is_beyond_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
@@ -180,11 +181,11 @@ fn a_reconfiguration_needs_both_quorums_and_what_is_before_it_only_one() {
     let made = reconfigure(&mut leader, "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2", 2);
     propose(&mut leader, 3);
     actions(&mut leader);
-    // 1, 2 and 3 are all of the old configuration, and 1 alone is no quorum of the new one.
+    // Servers 1, 2 and 3 are the whole old configuration, but server 1 alone is not a quorum of the new one.
     let caused = all_acknowledge(&mut leader, &[A, B], 3);
     assert_eq!(caused.last(), Some(&committed(1)));
     assert_eq!(kinds(&caused, A), [PacketType::COMMIT]);
-    // 5 comes, follows without a vote in the old one, and has a vote in the new one.
+    // Server 5 joins. It has no vote in the old configuration, but has one in the new configuration.
     let d = LinkId(4);
     let mut history = history();
     history.epoch_started(EPOCH);
@@ -200,7 +201,7 @@ fn a_reconfiguration_needs_both_quorums_and_what_is_before_it_only_one() {
     let order: Vec<_> = caused.iter().filter(|action| !matches!(action, LeaderAction::Send { .. })).cloned().collect();
     assert_eq!(order, [committed(2), activate(&made, 1), committed(3)]);
     assert_eq!(leader.membership(), &made);
-    // From now on 2 and 3 decide nothing.
+    // From now on the ACKs of servers 2 and 3 do not count.
     propose(&mut leader, 4);
     actions(&mut leader);
     assert_eq!(all_acknowledge(&mut leader, &[A, B], 4), []);
@@ -254,7 +255,7 @@ fn behind_a_reconfiguration_the_new_quorum_is_enough() {
 fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_ping_behind_it() {
     let mut leader = leading();
     let pong = |leader: &mut Leader, link: LinkId| feed(leader, link, packet(PacketType::PING, START));
-    // A round that began before the activation says nothing about it.
+    // A ping round that began before the activation does not show that the configuration is saved.
     leader.tick(leader.timer().unwrap());
     reconfigure(&mut leader, "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", 1);
     let caused = all_acknowledge(&mut leader, &[A], 1);
@@ -292,12 +293,12 @@ fn a_leader_that_is_removed_names_who_has_most_and_waits_until_all_have_gone() {
     let caused = actions(&mut leader);
     let others: Vec<_> = caused.iter().filter(|action| !matches!(action, LeaderAction::Send { .. })).cloned().collect();
     assert_eq!(others, [committed(1), activate(&made, 3)], "3 has acknowledged more than 2");
-    // It commits nothing more, regardless of acknowledgments.
+    // The leader commits nothing more, regardless of ACKs.
     leader.packet(NOW, A, ack(zxid(5, 2)), &history());
     assert_eq!(actions(&mut leader), []);
     leader.link_closed(A);
     assert_eq!(actions(&mut leader), []);
-    // Each has saved the configuration before it went.
+    // Each learner saves the configuration before it disconnects.
     leader.link_closed(B);
     assert_eq!(actions(&mut leader), [LeaderAction::Saved]);
     leader.link_closed(C);
@@ -329,13 +330,13 @@ fn a_leader_that_is_removed_goes_even_if_not_all_do() {
 fn strimzi8675_a_leader_stays_where_it_votes_at_the_same_place() {
     for (text, designated) in [
         ("server.1=a:1:2\nserver.2=b:1:2", 1),
-        // Where votes or clients are taken is not where learners connect.
+        // Learners connect to the quorum address, so the election and client addresses do not matter.
         ("server.1=a:1:9;2181\nserver.2=b:1:2", 1),
         ("server.1=a:7:2\nserver.2=b:1:2", 2),
         ("server.1=a:1:2:observer\nserver.2=b:1:2\nserver.3=c:1:2", 2),
         // A server of weight 0 never leads.
         ("server.2=b:1:2\nserver.3=c:1:2\ngroup.1=2:3\nweight.2=0", 3),
-        // Nobody else can: it leads at its new address.
+        // No other server can lead, so this one leads at its new address.
         ("server.1=a:7:2", 1),
     ] {
         let mut leader = leading();
@@ -370,12 +371,13 @@ fn who_is_synced_follows_with_a_vote_and_is_alive() {
     let mut leader = leading();
     let synced: BTreeSet<_> = leader.synced().collect();
     assert_eq!(synced, BTreeSet::from([1, 2, 3].map(ServerId)), "an observer acknowledges nothing");
-    // One that follows without a vote would, if it had one.
+    // A follower without a vote counts, because its ACKs would count once it has a vote.
     join(&mut leader, LinkId(4), follower_info(9, 4), zxid(4, 7), &history());
     assert!(leader.synced().any(|server| server == ServerId(9)));
     leader.link_closed(A);
     assert!(!leader.synced().any(|server| server == ServerId(2)));
-    // Back without its disk: until its history is proved, no quorum of a later epoch can count it.
+    // Server 2 returns with an empty disk. Until its history is proven, it cannot count towards the quorum of a later
+    // epoch.
     leader.link_opened(NOW, A);
     for packet in [follower_info(2, 4), ack_epoch(-1, zxid(4, 7)), ack(START)] {
         feed(&mut leader, A, packet);
@@ -393,7 +395,7 @@ fn one_at_a_time() {
     reconfigure(&mut leader, "server.1=a:1:2", 2);
 }
 
-/// It would get the reconfiguration as history, and history activates nothing.
+/// The server would receive the reconfiguration as committed history, which does not activate it.
 #[test]
 fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_reconfiguration() {
     let mut leader = leading();

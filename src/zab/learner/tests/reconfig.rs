@@ -4,7 +4,7 @@ use super::*;
 use crate::time::WallTime;
 use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
 
-/// A transaction that makes a configuration.
+/// A reconfig transaction with this zxid.
 fn reconfiguration(zxid: Zxid) -> (Bytes, Bytes) {
     let text = format!("server.1=a:1:2\nserver.2=b:1:2\nversion={:x}", zxid.0);
     let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(0), op: OpCode::RECONFIG };
