@@ -1,4 +1,4 @@
-//! What a shard does with bytes: requests decoded, answers encoded, and a whole `getData` between the two system calls.
+//! Measures a shard's codec: decoding requests, encoding responses, and a whole `getData` between the two system calls.
 //!
 //! ```sh
 //! cargo bench --bench codec
@@ -24,7 +24,7 @@ use zoo_server::wire::stat::Stat;
 use parts::reads::Reads;
 use parts::{DATA_LEN, path};
 
-/// Requests of a multi.
+/// The number of operations in a multi.
 const MULTI_LEN: usize = 8;
 
 fn frame(op: OpCode, body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {

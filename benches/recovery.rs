@@ -1,5 +1,5 @@
-//! How fast a folder comes back: from the log, and from a snapshot, at 100 thousand and at a million znodes of 100 bytes, with the
-//! product's ring on the real file system.
+//! Measures recovery from the log and from a snapshot, with 100,000 and 1,000,000 znodes of 100 bytes. Uses the real
+//! ring on the real file system.
 //!
 //! ```sh
 //! cargo bench --bench recovery
@@ -39,7 +39,7 @@ fn settle(core: &mut LogCore, disk: &mut Ring, is_done: impl Fn(&Report) -> bool
     }
 }
 
-/// A folder with so many znodes, in the log or in a snapshot with an empty log behind it.
+/// Fills a folder with `znodes` znodes, either in the log or in a snapshot followed by an empty log.
 fn fill(folder: &Path, znodes: usize, snapshot: bool) {
     let mut disk = Ring::open(folder, &ring::Options::default()).expect("the folder opens");
     let recovered = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder");
@@ -58,7 +58,7 @@ fn fill(folder: &Path, znodes: usize, snapshot: bool) {
             tree.apply(header, txn, &mut changes);
             changes.clear();
         }
-        // A snapshot's log may begin behind it, but never end before it: its last record stands in both.
+        // The log may begin after a snapshot but must not end before it, so the last record is in both.
         if !snapshot || header.zxid.0 > znodes as i64 {
             bytes.clear();
             TxnRecord { header: *header, txn: txn.clone(), digest: None }.encode(&mut bytes);
@@ -86,7 +86,7 @@ fn main() {
     group.warm_up_time(Duration::from_millis(100)).measurement_time(Duration::from_secs(5)).sample_size(10);
     group.sampling_mode(SamplingMode::Flat);
     let scratch = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/target")).expect("a scratch folder");
-    // As a trial, whatever the build: does it run at all.
+    // In any build, a trial only checks that the benchmark runs.
     let is_trial = std::env::args().any(|argument| argument == "--test");
     for znodes in if is_trial { [1_000, 10_000] } else { [100_000, 1_000_000] } {
         for (name, snapshot) in [("from the log", false), ("from a snapshot", true)] {

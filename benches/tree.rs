@@ -1,12 +1,14 @@
-//! The versioned map beside a plain `HashMap<String, Box<_>>`: get, set, create and delete of one random znode, at 10
-//! thousand and at 1 million of them. Each write to the versioned map ends a version, with the last four alive, which is
-//! its worst case: a batch of writes costs less. The budget (design, decision 1): get at most 1.5 x the HashMap, a write
-//! at most 1.5 us, at most 300 bytes a znode besides its path and data.
+//! Compares the versioned map with a plain `HashMap<String, Box<_>>`: get, set, create and delete of a random znode
+//! among 10,000 and among 1,000,000. Each write to the versioned map ends a version, and the last four versions stay
+//! alive. This is the worst case, because batched writes cost less. The budget (design, decision 1): a get takes at
+//! most 1.5 x the HashMap's time, a write at most 1.5 us, and a znode at most 300 bytes besides its path and data.
 //!
-//! And a walk over a whole version of a tree, as a snapshot does it: [`ImageSource`], records and all.
+//! Also measures a walk over a whole version of a tree, as a snapshot does it: through [`ImageSource`], including the
+//! records.
 //!
-//! First a table in which both take turns, so that a noisy machine harms both alike, and medians are compared; then the
-//! same as criterion benchmarks. Times are CPU times of the thread. Arguments of `cargo bench --bench tree --`: `table` for the table alone; else criterion's.
+//! First prints a table of medians. The two maps take turns, so that noise affects both alike. Then runs the same
+//! measurements with criterion. Times are the thread's CPU time. `cargo bench --bench tree -- table` prints only the
+//! table; other arguments go to criterion.
 
 mod parts;
 
@@ -25,10 +27,10 @@ use zoo_server::tree::map::{Entry, Heap, Map, Pin, hash_str};
 const SIZES: [usize; 2] = [10_000, 1_000_000];
 const DATA_LEN: usize = 100;
 const VERSIONS_ALIVE: usize = 4;
-/// Keys made and removed again in one measurement of create and delete.
+/// The number of keys created and deleted in one measurement.
 const FRESH: usize = 2_000;
 
-/// Counts the bytes that the program holds, with the allocator's own (glibc: eight a block, in steps of 16).
+/// Counts the allocated bytes, including allocator overhead (glibc: 8 bytes per block, rounded up to 16).
 struct Counting;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -37,7 +39,7 @@ fn cost(layout: Layout) -> usize {
     ((layout.size() + 8).next_multiple_of(16)).max(32)
 }
 
-// SAFETY: hands everything to the system's allocator and counts.
+// SAFETY: only counts, and forwards every call to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(cost(layout), Ordering::Relaxed);
@@ -55,7 +57,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// What a znode takes: stat, the handle of its children's names, path and data.
+/// The content of a znode: stat, the handle of its children's names, path and data.
 #[derive(Clone)]
 struct Znode {
     path: Arc<str>,
@@ -181,7 +183,7 @@ fn path(n: usize) -> String {
     format!("/services/app-{:03}/node-{n:010}", n % 1000)
 }
 
-/// Paths in random order, which lie in memory in that order: as requests, they come hot from a socket.
+/// Paths in random order, stored in that order. They are then hot in the cache, like requests just read from a socket.
 fn shuffled(range: std::ops::Range<usize>, seed: u64) -> Vec<Box<str>> {
     let mut order: Vec<usize> = range.collect();
     let mut random = seed | 1;
@@ -194,19 +196,19 @@ fn shuffled(range: std::ops::Range<usize>, seed: u64) -> Vec<Box<str>> {
     order.into_iter().map(|n| path(n).into_boxed_str()).collect()
 }
 
-/// Time that this thread has run: what others take of the machine meanwhile does not count.
+/// This thread's CPU time, which excludes other load on the machine.
 fn now() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: writes one timespec to where the pointer says.
+    // SAFETY: the call writes one timespec through a valid pointer.
     let failed = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
     assert_eq!(failed, 0, "no clock of the thread's time");
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// A store of some size, and what to ask of it.
+/// A filled store, and the keys to request from it.
 struct Bench<S> {
     store: S,
-    /// Beyond path and data, each.
+    /// Bytes per znode, excluding path and data.
     bytes: usize,
     keys: Vec<Box<str>>,
     fresh: Vec<Box<str>>,
@@ -223,7 +225,7 @@ impl<S: Store> Bench<S> {
             store.create(key);
         }
         let bytes = (HELD.load(Ordering::Relaxed) - before) / n - path(0).len() - DATA_LEN;
-        // Another order than that in which they were created.
+        // Request the keys in a different order than they were created in.
         Self { store, bytes, keys: shuffled(0..n, 3), fresh, next: 0 }
     }
 
@@ -324,7 +326,7 @@ fn criterion_of<S: Store>(criterion: &mut Criterion, n: usize) {
     group.finish();
 }
 
-/// A snapshot's records, slice by slice, without the disk.
+/// Measures producing a snapshot's records slice by slice, without the disk.
 fn snapshot_walk(criterion: &mut Criterion, n: usize) {
     let mut group = criterion.benchmark_group("tree");
     group.warm_up_time(Duration::from_millis(500)).measurement_time(Duration::from_secs(2)).sample_size(10);

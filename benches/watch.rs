@@ -1,4 +1,4 @@
-//! The watch table: a watch left, an event for those who hear of it, a watch removed; one-shot, persistent and recursive.
+//! Measures the watch table: adding, firing and removing one-shot, persistent and recursive watches.
 //!
 //! ```sh
 //! cargo bench --bench watch
@@ -28,7 +28,7 @@ fn main() {
         group.warm_up_time(Duration::from_millis(300)).measurement_time(Duration::from_secs(1)).sample_size(20);
         group.throughput(Throughput::Elements(1));
 
-        // A client that leaves a watch and takes it away again, among others.
+        // One client adds and removes a watch while other watches exist.
         let mut watches = Watches::new(kind, PATHS, 1);
         let other = Watcher(7);
         group.bench_function("add and remove", |bencher| {
@@ -42,7 +42,7 @@ fn main() {
         for watchers in [1, 100] {
             let mut watches = Watches::new(kind, PATHS / watchers, watchers);
             group.throughput(Throughput::Elements(watchers as u64));
-            // One-shot watches are spent, and left again: that is what they cost.
+            // Firing removes one-shot watches, so their cost includes setting them again.
             group.bench_with_input(BenchmarkId::new("fire", watchers), &watchers, |bencher, _| {
                 bencher.iter(|| watches.fire_and_renew());
             });
@@ -51,7 +51,7 @@ fn main() {
     }
     let mut group = criterion.benchmark_group("watch");
     group.warm_up_time(Duration::from_millis(300)).measurement_time(Duration::from_secs(1)).sample_size(20);
-    // A client that goes and leaves a thousand watches behind; it comes back in between.
+    // A client with a thousand watches disconnects. It sets them again between iterations.
     group.throughput(Throughput::Elements(1000));
     let mut watches = Watches::new(WatchKind::Data, 1000, 1);
     group.bench_function("a client with 1000 watches comes and goes", |bencher| {

@@ -1,5 +1,5 @@
-//! ZAB with three replicas in one process: proposals a second through the leader and both followers, everything encoded and decoded,
-//! without network, disks and clocks; and what a proposal sends.
+//! Measures ZAB with three replicas in one process: proposals per second, and the traffic per proposal. All packets are
+//! encoded and decoded, but there are no network, disks or clocks.
 //!
 //! ```sh
 //! cargo bench --bench zab

@@ -1,7 +1,8 @@
-//! What we send behind a SNAP packet, read by Apache's own classes as its learner reads it (`tests/apache_snapshot/Snap.java`).
+//! Apache's own classes read the snapshot that we send after a SNAP packet, as Apache's learner does
+//! (`tests/apache_snapshot/Snap.java`).
 //!
-//! Where there is no Java compiler or no `zookeeper.jar` the fixture, which those classes made, is all there is: its tests are
-//! `storage::apache`'s.
+//! Without a Java compiler or `zookeeper.jar`, only the fixture that those classes generated is checked. Its tests are
+//! in `storage::apache`.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! What `cargo bench` times and `benches/counts` counts works: each of the parts (`benches/parts`) does each of its works a few
-//! times here, with the checks that they have of their own. The benches are not run by `tests/run`, and stopped working unnoticed once.
+//! Runs each workload of `benches/parts` a few times, with its built-in checks. `cargo bench` and `benches/counts` use
+//! these workloads. `tests/run` does not run the benchmarks, and they once broke unnoticed.
 
 #[path = "../benches/parts/mod.rs"]
 mod parts;

@@ -1,5 +1,5 @@
-//! `zoo-server bench` as its users meet it: against a responder that answers well, badly, late or not at all, and every
-//! workload against this server.
+//! End-to-end tests of `zoo-server bench`. It runs against a responder that answers correctly, wrongly, late or not at
+//! all. Every workload also runs against this server.
 
 #[path = "../benches/generator/responder.rs"]
 mod responder;
@@ -15,12 +15,12 @@ use serde_json::Value;
 
 use responder::{Character, Responder};
 
-/// What came of a run.
+/// The result of a run.
 struct Ran {
     code: Option<i32>,
     stdout: String,
     stderr: String,
-    /// What `--json` wrote, if it did.
+    /// The output of `--json`, if any.
     run: Value,
 }
 
@@ -41,7 +41,7 @@ fn bench(words: &[&str]) -> Ran {
     }
 }
 
-/// A short run against a responder of this character.
+/// A short run against a responder with the given behavior.
 fn against(character: Character, words: &[&str]) -> Ran {
     let responder = Responder::start(None, character).expect("it starts");
     let hosts = responder.address().to_string();
@@ -72,7 +72,7 @@ fn a_good_server_is_measured() {
     for (least, most) in [("min", "p50"), ("p50", "p90"), ("p90", "p99"), ("p99", "p999"), ("p999", "max")] {
         assert!(number(&run["latency_us"][least]) <= number(&run["latency_us"][most]), "{}", run["latency_us"]);
     }
-    // 34 bytes of request, 192 of answer, for each.
+    // Each request has 34 bytes, and each response 192.
     let ratio = number(&run["bytes_per_second"]["received"]) / number(&run["bytes_per_second"]["sent"]);
     assert!((4.0..8.0).contains(&ratio), "{ratio}");
 }
@@ -89,7 +89,7 @@ fn wrong_data_fails_the_run() {
     assert_eq!(ran.code, Some(1), "{}", ran.stdout);
     assert!(number(&ran.run["wrong"]) > 0.0);
     assert!(ran.stdout.contains("wrong data for this key"), "{}", ran.stdout);
-    // Data of another length than was asked for is wrong, too.
+    // Data of an unexpected length also counts as wrong.
     let ran = against(Character { data_len: 50, ..Character::default() }, &[]);
     assert_eq!((ran.code, number(&ran.run["operations"])), (Some(1), 0.0), "{}", ran.stdout);
 }
@@ -127,22 +127,22 @@ fn time_in_which_the_server_stands_still_is_in_the_latencies_of_a_fixed_rate() {
     let words = ["--duration", "3s", "--outstanding", "8"];
     let paced = against(still(), &[&words[..], &["--rate", "2000"]].concat());
     assert_eq!(paced.code, Some(0), "{}", paced.stdout);
-    // A third of the requests was due while nobody answered: evenly from now to a whole second before the answer.
+    // A third of the requests were due during the pause. Their latencies are spread evenly between zero and one second.
     let latency = |ran: &Ran, name: &str| number(&ran.run["latency_us"][name]);
     assert!(latency(&paced, "max") >= 990_000.0, "{}", paced.stdout);
     assert!(latency(&paced, "p90") >= 550_000.0, "{}", paced.stdout);
     assert!(number(&paced.run["lateness_us"]["max"]) >= 900_000.0, "{}", paced.run["lateness_us"]);
-    // Nothing due was forgotten: all are either answered or said to be never made.
+    // Every due request is either answered or reported as never sent.
     let seen = number(&paced.run["by_operation"]["get"]["operations"]);
     assert!((5900.0..6100.0).contains(&seen), "{seen}");
-    // A closed loop asks nothing meanwhile, and shows the pause in as many answers as were outstanding.
+    // A closed loop sends nothing during the pause, so only the outstanding requests show it.
     let closed = against(still(), &words);
     assert!(latency(&closed, "max") >= 900_000.0 && latency(&closed, "p90") < 500_000.0, "{}", closed.stdout);
 }
 
 #[test]
 fn a_rate_that_is_too_high_is_said_so() {
-    // Stands still from the middle to behind the end.
+    // The responder pauses from the middle of the run until after its end.
     let still =
         Character { pause: Some((Duration::from_millis(500), Duration::from_millis(1500))), ..Character::default() };
     let ran = against(still, &["--duration", "1s", "--outstanding", "2", "--rate", "1000"]);
@@ -200,7 +200,7 @@ impl Server {
         Self { child, port: port.unwrap_or_else(|| panic!("no port in {banner:?}")) }
     }
 
-    /// A line of mntr.
+    /// The value of one key in `mntr`.
     fn tells(&self, key: &str) -> u64 {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("connected");
         stream.write_all(b"mntr").expect("written");

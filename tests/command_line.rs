@@ -1,4 +1,4 @@
-//! The program as an operator meets it: started, asked, told to end, and started wrongly.
+//! Tests the binary as an operator uses it: starting, querying, stopping, and invalid invocations.
 
 use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -18,7 +18,7 @@ fn program(folder: &Path) -> Command {
     command
 }
 
-/// Runs to the end; the code, and both outputs.
+/// Runs the program to completion. Returns the exit code, stdout and stderr.
 fn run(folder: &Path, words: &[&str]) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } = program(folder).args(words).output().expect("the program starts");
     (status.code(), String::from_utf8(stdout).expect("text"), String::from_utf8(stderr).expect("text"))
@@ -32,7 +32,7 @@ struct Running {
 }
 
 impl Running {
-    /// Starts it on a port that the system chooses, and waits for its banner.
+    /// Starts the server on a port that the system chooses, and waits for its banner.
     fn start(folder: &Path, words: &[&str]) -> Self {
         Self::spawn(program(folder).arg("run").args(words))
     }
@@ -49,7 +49,7 @@ impl Running {
         Self { child, banner, port }
     }
 
-    /// The answer to a four-letter word.
+    /// The response to a four-letter command.
     fn ask(&self, word: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("connected");
         stream.set_read_timeout(Some(PATIENCE)).expect("set");
@@ -59,7 +59,7 @@ impl Running {
         answer
     }
 
-    /// Sends SIGTERM and waits; its code, and what it had logged.
+    /// Sends SIGTERM and waits. Returns the exit code and the log output.
     fn terminate(self) -> (Option<i32>, String) {
         self.signal("TERM");
         self.ended()
@@ -70,7 +70,7 @@ impl Running {
         assert!(Command::new("kill").args([name, id]).status().expect("kill runs").success());
     }
 
-    /// Waits for its end; its code, and what it had logged.
+    /// Waits for the server to exit. Returns the exit code and the log output.
     fn ended(mut self) -> (Option<i32>, String) {
         let told = Instant::now();
         let status = loop {
@@ -227,7 +227,7 @@ fn damaged_data_is_not_served() {
         .map(|entry| entry.expect("listed").path())
         .find(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log.")));
     let log = log.expect("a log");
-    // Its identity.
+    // Corrupt the log's identity.
     let mut bytes = fs::read(&log).expect("read");
     bytes[20] ^= 1;
     fs::write(&log, &bytes).expect("written");
@@ -271,38 +271,38 @@ fn a_disk_that_fails_ends_the_server_and_says_so() {
 fn a_log_that_nobody_takes_harms_nobody() {
     let dir = tempfile::tempdir().expect("a folder");
     let words = ["run", "--log-level", "debug"];
-    // Whoever read it has ended.
+    // The reader of the log output has exited.
     let mut server = Running::spawn(program(dir.path()).args(words));
     drop(server.child.stderr.take());
     assert!(server.ask("srvr").starts_with("Zookeeper version"));
     assert_eq!(server.terminate().0, Some(0));
-    // The disk that it is written to is full.
+    // The log output goes to a full disk.
     let full = fs::OpenOptions::new().write(true).open("/dev/full").expect("a device that is always full");
     let server = Running::spawn(program(dir.path()).args(words).stderr(full));
     assert!(server.ask("srvr").starts_with("Zookeeper version"));
     assert_eq!(server.terminate().0, Some(0));
-    // Nor does a command that fails.
+    // A failing command keeps its exit code even if stderr is unwritable.
     let full = fs::OpenOptions::new().write(true).open("/dev/full").expect("a device that is always full");
     let status = program(dir.path()).args(["log", "verify", "nowhere"]).stderr(full).status().expect("runs");
     assert_eq!(status.code(), Some(2));
 }
 
-/// Whoever reads the log stops: the server goes on, and ends when it is told to.
+/// If the reader of the log output stalls, the server keeps serving and still shuts down on request.
 #[test]
 fn a_log_that_is_not_read_stops_nobody() {
-    /// More than a pipe holds and than may wait.
+    /// More lines than the pipe and the log queue can hold together.
     const LINES: usize = 4_000;
     let dir = tempfile::tempdir().expect("a folder");
     let mut server = Running::start(dir.path(), &["--log-level", "debug", "-D", "maxClientCnxns=0"]);
     for _ in 0..LINES {
-        // No handshake: a line at the level of debugging.
+        // An invalid handshake causes one debug line.
         let mut stream = TcpStream::connect(("127.0.0.1", server.port)).expect("connected");
         stream.set_read_timeout(Some(PATIENCE)).expect("set");
         stream.write_all(&[0, 0, 0, 1, 0]).expect("written");
         assert!(!matches!(stream.read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock), "it hangs");
     }
     assert!(server.ask("srvr").starts_with("Zookeeper version"));
-    // Read at last, it says what is missing.
+    // Once the log is read again, it reports the dropped lines.
     let stderr = server.child.stderr.take().expect("piped");
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("text"));
     assert!(lines.any(|line| line.contains("log lines were dropped")));
@@ -324,12 +324,12 @@ fn a_log_that_is_not_read_stops_nobody() {
 #[test]
 fn a_terminal_that_goes_ends_the_server_in_order() {
     let dir = tempfile::tempdir().expect("a folder");
-    // The tests may be under nohup themselves, and what they start would be, too.
+    // The tests may run under nohup, and child processes would inherit the ignored SIGHUP.
     let mut exposed = Command::new("env");
     exposed.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_zoo-server"), "run"]).current_dir(dir.path());
     exposed.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let server = Running::spawn(&mut exposed);
-    // The kernel says it, and the shell says it again.
+    // Both the kernel and the shell send SIGHUP.
     server.signal("HUP");
     server.signal("HUP");
     let (code, err) = server.ended();

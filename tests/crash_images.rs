@@ -1,10 +1,11 @@
-//! The disk frozen after every single operation of a run, recovered, and compared with what had been promised.
+//! Cuts the power after every disk operation of a run, recovers, and compares the result with the acknowledged
+//! transactions.
 //!
-//! The run appends transactions in batches of changing size over several small segments, takes snapshots, purges, closes and
-//! opens again. For each of its operations (each write, sync, create, rename, remove, directory sync) it is repeated
-//! with the power cut right there, and of what was not synced then, several images are drawn: any subset of sectors,
-//! names and lengths. Each image must recover to a prefix of what was appended that holds at least all that was
-//! reported as durable, with exact bytes and the exact tree, and must be able to go on; and after going on, again.
+//! The run appends batches of varying size across several small segments, takes snapshots, purges, closes and reopens.
+//! It is repeated with a power cut at each operation: write, sync, create, rename, remove and directory sync. For each
+//! cut, several disk images are drawn, each with a random subset of the unsynced sectors, names and lengths. Each image
+//! must recover to a prefix of the appended transactions that includes all that were reported durable. The bytes and
+//! the tree must match exactly. The log must then accept more writes, and survive another power cut.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ fn options(force_sync: bool) -> Options {
     Options { segment_len: 48 << 10, record_len_max: 3 << 10, force_sync, snapshots_retained: 2, short_segments: None }
 }
 
-/// The transaction with this number: its operation and what it does follow from the number alone.
+/// Builds the transaction with this number. The number alone determines its operation and content.
 fn transaction(tree: &Tree, number: i64) -> Vec<u8> {
     let data = vec![number as u8; ((number * 131) % 700) as usize];
     let target = format!("/n{}", number - number % 5);
@@ -53,13 +54,13 @@ fn transaction(tree: &Tree, number: i64) -> Vec<u8> {
     };
     let header =
         TxnHeader { session: SessionId(7), cxid: number as i32, zxid: Zxid(number), time: WallTime(number), op };
-    // The digest behind it is taken on a copy in the caller's tree.
+    // The caller computes the digest after this transaction on its own copy of the tree.
     let mut bytes = Vec::new();
     TxnRecord { header, txn, digest: None }.encode(&mut bytes);
     bytes
 }
 
-/// All transactions of a run with the digests behind them, made once.
+/// All transactions of a run and the digest after each, computed once.
 struct Script {
     records: Vec<Vec<u8>>,
     digests: Vec<u64>,
@@ -84,7 +85,7 @@ impl Script {
     }
 }
 
-/// A server's storage as far as this test needs one.
+/// The parts of a server's storage that this test needs.
 struct Run<'a> {
     script: &'a Script,
     disk: SimDisk,
@@ -98,7 +99,7 @@ struct Run<'a> {
     purges: usize,
 }
 
-/// Alone, or with the help of threads.
+/// Recovers with or without helper threads.
 fn recover_with(disk: &SimDisk, threads: usize) -> Result<Recovered, String> {
     let options = recovery::Options { threads, ..recovery::Options::default() };
     recovery::recover(&mut disk.clone(), &options, &mut |_| {}).map_err(|error| error.to_string())
@@ -109,7 +110,7 @@ fn recover(disk: &SimDisk) -> Result<Recovered, String> {
 }
 
 impl<'a> Run<'a> {
-    /// Opens what the disk holds; nothing if the power went while it did.
+    /// Opens the disk. Returns `None` if the power was cut meanwhile.
     fn open(script: &'a Script, disk: &SimDisk, force_sync: bool) -> Option<Self> {
         let Recovered { tree, sessions, log, .. } = recover(disk).expect("a disk that only lost power");
         let at = log.tail.end.zxid.0;
@@ -153,7 +154,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Lets the core work for some completions, or until nothing is left.
+    /// Runs the core for this many completions, or until it is idle.
     fn work(&mut self, completions: usize) {
         let mut done = Vec::new();
         for _ in 0..completions {
@@ -180,13 +181,13 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The whole story, until it ends or the power goes. What was promised by then, and how far the script got.
+/// Runs the script until it ends or the power is cut. Returns the durable zxid and how far the script got.
 fn play(script: &Script, disk: &SimDisk, force_sync: bool) -> (i64, i64, [usize; 2]) {
     let (mut promised, mut appended, mut counts) = (0, 0, [0; 2]);
     for opening in 0..3 {
         let Some(mut run) = Run::open(script, disk, force_sync) else { break };
         for step in 0..9_i64 {
-            // Some batches meet a busy disk and share a frame, some come alone.
+            // Some batches find the disk busy and share a frame. Others get their own frame.
             run.append(1 + (step * 5 + opening) % 7);
             run.work((step % 3) as usize);
             run.append(2);
@@ -205,7 +206,7 @@ fn play(script: &Script, disk: &SimDisk, force_sync: bool) -> (i64, i64, [usize;
             run.core.handle(Command::Close);
         }
         run.settle();
-        // What an earlier opening was told stays promised even if this one could not be told anything.
+        // Records reported durable before the reopening must survive, even if nothing was reported since.
         promised = promised.max(run.durable);
         appended = appended.max(run.appended);
         counts[0] += run.snapshots;
@@ -217,7 +218,7 @@ fn play(script: &Script, disk: &SimDisk, force_sync: bool) -> (i64, i64, [usize;
     (promised, appended, counts)
 }
 
-/// The image must hold a prefix of the script, at least as long as what was promised.
+/// Checks that the image holds a prefix of the script that includes all acknowledged transactions.
 fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &str) -> i64 {
     let recovered = recover(image).unwrap_or_else(|error| panic!("{what}: {error}"));
     let end = recovered.log.tail.end.zxid.0;
@@ -234,7 +235,7 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
         assert_eq!(beside.tree.view().digest(), script.digests[end as usize], "{what}, with threads");
         assert_eq!(beside.sessions, recovered.sessions, "{what}, with threads");
     }
-    // And byte by byte, as far back as the log reaches.
+    // Also compare the bytes, as far back as the log reaches.
     let mut disk = image.clone();
     let index = LogIndex::read(&mut disk).expect("recovery has read it");
     let from = recovered.snapshot.unwrap_or(Zxid::ZERO);
@@ -251,7 +252,7 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
     end
 }
 
-/// Opens an image, goes on, cuts the power again at once or after some work, and checks again.
+/// Opens an image, continues the run, cuts the power again at once or after some work, and checks again.
 fn go_on(script: &Script, image: &SimDisk, seed: u64, what: &str) {
     let Some(mut run) = Run::open(script, image, true) else { panic!("{what}: cannot go on") };
     let start = run.durable;
@@ -300,7 +301,7 @@ fn every_operation_of_a_run_can_be_the_last() {
     assert!(torn > images / 50, "the images do tear: {torn} of {images}");
 }
 
-/// With forceSync=no a power cut may take what was acknowledged. What is there must still be a prefix, or be refused.
+/// With forceSync=no, a power cut may lose acknowledged writes. Recovery must still return a prefix or fail.
 #[test]
 fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
     let script = Script::new(400);
@@ -319,7 +320,7 @@ fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
                 continue;
             };
             *refused.entry(error.replace(|letter: char| letter.is_ascii_digit(), "")).or_default() += 1;
-            // A segment is prepared only behind one that is durably in use, here too.
+            // Even without syncs, a segment is prepared only after the previous one is durably in use.
             assert!(!error.contains("the later segment"), "operation {operations}, image {seed}: {error}");
         }
     }
@@ -327,7 +328,7 @@ fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
     assert!(recovered > refused.values().sum::<u32>());
 }
 
-/// Killed instead of cut off: what was written is there, synced or not.
+/// After a kill, unlike a power cut, all written data survives even without a sync.
 #[test]
 fn a_killed_process_leaves_all_that_was_reported() {
     let script = Script::new(400);

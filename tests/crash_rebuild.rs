@@ -1,9 +1,9 @@
-//! The disk frozen after every single operation of runs that cut the log, put snapshots in the place of everything and save epochs.
+//! Cuts the power after every disk operation of runs that truncate the log, install snapshots and save epochs.
 //!
-//! As `crash_images.rs`, with more than one outcome at times: while a cut is under way the folder holds the whole log before it
-//! or the whole log behind it, and nothing else; so with a snapshot that replaces everything, and with each epoch file. What
-//! was reported must be there. What is there must be one of the histories that were ever appended, byte by byte, with its
-//! tree; it must be able to go on, and be cut again.
+//! Like `crash_images.rs`, but some cuts allow more than one outcome. During a truncation, the folder must hold either
+//! the whole old log or the whole truncated log. The same applies to installing a snapshot and to each epoch file.
+//! Everything reported durable must survive. The recovered records and tree must exactly match one of the appended
+//! histories. The log must then accept more writes and another truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ fn recover(disk: &SimDisk) -> Result<Recovered, String> {
     recovery::recover(&mut disk.clone(), &how_to_recover(), &mut |_| {}).map_err(|error| error.to_string())
 }
 
-/// A record and the tree's digest behind it.
+/// A record and the tree's digest after it.
 #[derive(Clone, PartialEq, Debug)]
 struct Record {
     zxid: Zxid,
@@ -57,7 +57,7 @@ struct Record {
     digest: u64,
 }
 
-/// A history: what a snapshot brought, and the records since.
+/// A history: the state from a snapshot, and the records since.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct History {
     base: Zxid,
@@ -76,16 +76,16 @@ impl History {
     }
 }
 
-/// What may be found behind a power cut.
+/// The states that are allowed after a power cut.
 #[derive(Clone, Debug)]
 struct Promise {
-    /// Each history, and the zxid through which it must be there at least.
+    /// Each allowed history, and the zxid through which it must survive.
     histories: Vec<(History, Zxid)>,
     accepted: BTreeSet<Epoch>,
     current: BTreeSet<Epoch>,
 }
 
-/// Creates a znode: its path and data follow from the zxid.
+/// Creates a znode whose path and data are derived from the zxid.
 fn create(tree: &mut Tree, zxid: Zxid) -> Record {
     let data = vec![zxid.0 as u8; ((zxid.0 * 131) % 900) as usize];
     let parent_cversion = tree.view().znode("/").expect("a root").persisted().cversion + 1;
@@ -101,7 +101,7 @@ fn create(tree: &mut Tree, zxid: Zxid) -> Record {
     Record { zxid, bytes, digest }
 }
 
-/// A member of an ensemble as far as its disk is concerned.
+/// The storage of an ensemble member.
 struct Member {
     disk: SimDisk,
     core: Option<LogCore>,
@@ -117,7 +117,7 @@ impl Member {
     fn new(disk: &SimDisk) -> Self {
         let tree = Tree::new(tree::Options::default());
         let history = History { base_digest: tree.view().digest(), ..History::default() };
-        // From the first opening on there are files, which say what the empty history says.
+        // The first opening creates files that represent the empty history.
         let none = BTreeSet::from([Epoch(0)]);
         let promise = Promise { histories: vec![(history.clone(), Zxid::ZERO)], accepted: none.clone(), current: none };
         let mut member =
@@ -126,7 +126,7 @@ impl Member {
         member
     }
 
-    /// Opens the folder; what is there must be what this member knows.
+    /// Opens the folder, and checks that it holds the state that this member expects.
     fn open(&mut self) {
         let recovered = recover(&self.disk).expect("a folder that was left in order");
         assert_eq!((recovered.log.tail.end.zxid, recovered.tree.view().digest()), self.history.end());
@@ -166,7 +166,7 @@ impl Member {
         }
     }
 
-    /// Lets the core work until there is nothing left, or for so many completions.
+    /// Runs the core for this many completions, or until it is idle.
     fn work(&mut self, completions: usize) {
         let mut done = Vec::new();
         for _ in 0..completions {
@@ -269,7 +269,7 @@ impl Member {
     }
 }
 
-/// The whole story, until it ends or the power goes.
+/// Runs the whole scenario until it ends or the power is cut.
 fn play(disk: &SimDisk) -> Member {
     let zxid = |epoch, counter| Zxid::new(Epoch(epoch), counter);
     let mut member = Member::new(disk);
@@ -284,7 +284,7 @@ fn play(disk: &SimDisk) -> Member {
         }
     }
     member.settle();
-    // A new leader lacks the last ones; one of them shares a frame with one that stays.
+    // A new leader lacks the last records. One of them shares a frame with a record that stays.
     member.epochs(Some(2), None);
     let last = member.history.end().0;
     member.append(1, 5);
@@ -295,20 +295,20 @@ fn play(disk: &SimDisk) -> Member {
     member.settle();
     member.snapshot();
     member.work(5);
-    // Behind a snapshot, which has to go.
+    // Truncate to a point before the snapshot, which must then be removed.
     let last = member.history.end().0;
     member.append(2, 4);
     member.settle();
     member.truncate(Zxid(last.0 - 6));
     member.epochs(Some(4), None);
     member.append(4, 6);
-    // Newer than what is installed below.
+    // This snapshot is newer than the one installed below.
     member.snapshot();
     member.handle(Command::Tick);
     member.settle();
     member.handle(Command::Tick);
     member.epochs(Some(5), Some(4));
-    // A leader with an older history than this one, which was never acknowledged by a quorum.
+    // The leader's history is older than this member's, which no quorum ever acknowledged.
     member.install(zxid(3, 40), 30, 0x2222);
     member.append(5, 3);
     member.settle();
@@ -325,7 +325,7 @@ fn play(disk: &SimDisk) -> Member {
         return member;
     }
     member.open();
-    // All of the log behind the newest snapshot, and one that is newer.
+    // Truncate the whole log after the newest snapshot, then install a newer snapshot.
     let last = member.history.end().0;
     member.epochs(Some(9), None);
     member.append(7, 9);
@@ -344,7 +344,7 @@ fn play(disk: &SimDisk) -> Member {
     member
 }
 
-/// The image must hold one of the histories, at least as much of it as was promised.
+/// Checks that the image holds one of the allowed histories, including all its acknowledged records.
 fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     let recovered = recover(image).unwrap_or_else(|error| panic!("{what}: {error}\n{:?}", image.files().keys()));
     let found = (recovered.log.tail.end.zxid, recovered.tree.view().digest());
@@ -361,7 +361,7 @@ fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     let bytes: Vec<(Zxid, &[u8])> = recovered.history.iter().map(|(zxid, bytes)| (*zxid, &bytes[..])).collect();
     let expected: Vec<(Zxid, &[u8])> = held.records.iter().map(|record| (record.zxid, &record.bytes[..])).collect();
     assert!(expected.ends_with(&bytes), "{what}: the last records");
-    // Snapshots may have taken the log before them.
+    // The log before a snapshot may have been purged.
     let files = image.files();
     let least =
         if files.keys().any(|name| name.starts_with("snapshot.")) { 0 } else { expected.len().min(HISTORY_MAX) };
@@ -372,7 +372,7 @@ fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     held
 }
 
-/// Opens an image, goes on, is cut, and goes on again.
+/// Opens an image, appends, truncates, and appends again.
 fn go_on(image: &SimDisk, held: &History, seed: u64, what: &str) {
     let epochs = recover(image).expect("it was recovered before").epochs;
     let (accepted, current) = (BTreeSet::from([epochs.accepted]), BTreeSet::from([epochs.current]));
@@ -403,7 +403,7 @@ fn go_on(image: &SimDisk, held: &History, seed: u64, what: &str) {
     member.settle();
     assert!(!member.failed && member.cuts + member.installs == 1, "{what}: it goes on");
     check(&member.disk.crash_image(seed + 1), &member.promise, &format!("{what}, gone on and changed"));
-    // Opening an image has removed what the power cut left over.
+    // Opening an image must remove the leftovers of the power cut.
     let left: Vec<String> = member.disk.files().into_keys().filter(|name| is_left_over(name)).collect();
     assert!(left.is_empty(), "{what}: {left:?}");
 }
@@ -452,7 +452,7 @@ fn every_operation_of_a_run_that_cuts_and_replaces_can_be_the_last() {
     assert!(either[0] > 100 && either[1] > 100, "{either:?}");
 }
 
-/// A failed write or sync anywhere ends the server, and what is there then is as promised.
+/// Any failed write or sync stops the server, and the disk still holds everything that was reported durable.
 #[test]
 fn every_write_and_sync_of_such_a_run_can_fail() {
     let whole = SimDisk::new(17);

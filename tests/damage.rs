@@ -1,9 +1,9 @@
-//! Every file of a data folder, damaged in every way: what was acknowledged is recovered, or there is an error that names file
-//! and offset. Silent loss: none.
+//! Damages every file of a data folder in many ways. Recovery must return all acknowledged data, or fail with an error
+//! that names the file and the offset. It must never lose data silently.
 //!
-//! Two folders are damaged, one closed in order and one whose server was killed after it had been idle, so that nothing
-//! acknowledged lacks its witness. What cannot be told apart by anybody (the last acknowledged frame gone without a trace,
-//! no marker yet written) is not among the cases; `storage::core::tests` shows that one.
+//! Two folders are damaged: one after a clean shutdown, and one whose server was killed while idle. In both, the disk
+//! holds evidence of every acknowledged write. One case is undetectable and therefore omitted: the last acknowledged
+//! frame vanishes before a marker is written. `storage::core::tests` covers that case.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ impl Writer {
         self.settle();
     }
 
-    /// Cuts the log, and takes the tree of what is left.
+    /// Truncates the log, and rebuilds the tree from the remaining records.
     fn truncate(&mut self, to: Zxid) {
         self.core.handle(Command::Truncate { to });
         self.settle();
@@ -96,7 +96,7 @@ impl Writer {
         self.durable = to;
     }
 
-    /// Puts the tree that is here in the place of everything, as if a leader had sent it.
+    /// Installs the current tree as a snapshot, as if a leader had sent it.
     fn install(&mut self, log_id: u64) {
         let source = Box::new(ImageSource::new(self.tree.create_version(), vec![(SessionId(1), 4000)]));
         self.core.handle(Command::Install { source, log_id });
@@ -136,11 +136,12 @@ fn recover(disk: &SimDisk) -> Result<Recovered, StorageError> {
     recovery::recover(&mut disk.clone(), &options, &mut |_| {})
 }
 
-/// Some segments, two snapshots, a log behind them; one frame of the log is long enough for a table of its own.
+/// Builds a folder with several segments, two snapshots and later records. One frame is long enough to need its own CRC
+/// table.
 fn folder(log_id: u64, end: End) -> Folder {
     let mut writer = Writer::new(log_id);
     if end == End::Rebuilt {
-        // A log that a snapshot began and that was cut twice, within a frame and behind one.
+        // A log that starts with an installed snapshot and is truncated twice: within a frame and at a frame boundary.
         writer.create(9, 300);
         writer.install(log_id ^ 0xffff);
         writer.create(30, 900);
@@ -151,15 +152,15 @@ fn folder(log_id: u64, end: End) -> Folder {
         writer.truncate(Zxid(32));
     }
     writer.epochs(12, 11);
-    // The shorter one has files of its own kind enough.
+    // The rebuilt folder needs fewer steps, because it already has enough files.
     for step in if end == End::Rebuilt { 20..36 } else { 0..36 } {
         writer.create(1 + step % 4, 100 + 37 * (step as usize % 7) + if step % 9 == 4 { 2000 } else { 0 });
-        // Without another snapshot all of what was cut and replaced is needed.
+        // Without a further snapshot, recovery needs all the truncated and replaced files.
         if step % 12 == 8 && end != End::Rebuilt {
             writer.snapshot();
         }
     }
-    // Longer than the CRCs that fit into a frame header.
+    // This frame needs more CRCs than fit into a frame header.
     writer.create(24, 2500);
     writer.create(2, 300);
     writer.create(1, 900);
@@ -179,12 +180,12 @@ fn folder(log_id: u64, end: End) -> Folder {
 
 const EPOCHS: Epochs = Epochs { accepted: Epoch(14), current: Epoch(13), in_doubt: false, history: HistoryId::UNKNOWN };
 
-/// How a folder came to be as it is.
+/// How the writing of a folder ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     Closed,
     Killed,
-    /// Cut and replaced before, and closed.
+    /// Closed after truncations and a snapshot installation.
     Rebuilt,
 }
 
@@ -195,7 +196,7 @@ struct Case {
     change: Damage,
 }
 
-/// Interesting places of a file: where something begins, and the fields in it.
+/// The offsets in a file that are worth damaging: the start of each structure, and its fields.
 #[derive(Default)]
 struct Places {
     boundaries: Vec<usize>,
@@ -322,12 +323,12 @@ fn cases(folder: &Folder, other_log: &Files) -> Vec<Case> {
             add(name, "zeroed block", edit(Box::new(move |bytes| bytes[at..end].fill(0))));
             add(name, "zeroed sector", edit(Box::new(move |bytes| bytes[at..at + 512].fill(0))));
             let mut donors = Vec::new();
-            // The same file at another offset, near and far.
+            // Data from another offset of the same file, near or far.
             for from in [at.wrapping_sub(BLOCK_LEN), at + BLOCK_LEN, BLOCK_LEN, bytes.len() / 2 / BLOCK_LEN * BLOCK_LEN]
             {
                 donors.extend(bytes.get(from..from.wrapping_add(BLOCK_LEN)).map(<[u8]>::to_vec));
             }
-            // The same offset of every other file, and of this file in another log.
+            // Data from the same offset of every other file, and of this file in another log.
             let others = folder.files.iter().filter(|(other, _)| *other != name).map(|(_, bytes)| bytes);
             for other in others.chain(other_log.get(name)) {
                 donors.extend(other.get(at..at + BLOCK_LEN).map(<[u8]>::to_vec));
@@ -398,7 +399,7 @@ fn no_damage_loses_anything_silently() {
                         ));
                         continue;
                     }
-                    // What was recovered can go on, and its end is then still found.
+                    // The recovered log must accept more records, and the next recovery must find them.
                     if number % 7 == 0 {
                         go_on(&disk, &recovered, &format!("{}, {} (case {number})", case.file, case.kind));
                     }

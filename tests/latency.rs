@@ -1,5 +1,4 @@
-//! What the servers of an ensemble say about how long their requests took agrees with what was done: counts are exact, times are
-//! not looked at.
+//! Checks that an ensemble's latency metrics match the executed requests. Counts must be exact; times are not checked.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,7 +6,7 @@ use std::time::{Duration, Instant};
 use zoo_server::latency::NAMESPACES_MAX;
 use zoo_server::{Ensemble, ZookeeperServer};
 
-/// How long what comes a moment later may take.
+/// The timeout for results that arrive asynchronously.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 type Told = BTreeMap<String, String>;
@@ -17,7 +16,7 @@ fn number(told: &Told, name: &str) -> u64 {
     value.parse().unwrap_or_else(|_| panic!("{name} is {value}"))
 }
 
-/// By how much a figure has grown. An operation that was never asked for has none.
+/// How much a metric has grown. An operation that was never requested has no metric.
 fn since(told: &Told, before: &Told, name: &str) -> u64 {
     number(told, name) - before.get(name).map_or(0, |_| number(before, name))
 }
@@ -35,7 +34,7 @@ fn set_quota(server: &ZookeeperServer, path: &str, limits: &str) {
     server.create(&format!("/zookeeper/quota{path}/zookeeper_stats"), b"", 0).expect("made");
 }
 
-/// What a server tells once `is_there`.
+/// Polls a server's metrics until `is_there` holds, and returns them.
 fn once(server: &ZookeeperServer, what: &str, is_there: impl Fn(&Told) -> bool) -> Told {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -58,7 +57,7 @@ fn one_server_syncs_once_for_each_write_of_a_client_that_waits() {
         server.get("/a").expect("read");
     }
     assert!(server.set("/a", b"x", 1).is_err(), "a stale writer");
-    // The session, the znode, the data, and the refusal, which is a transaction, too.
+    // The session, the create, the sets, and the rejected write, which is also a transaction.
     let writes = 1 + 1 + SETS + 1;
     let told = server.monitor().expect("it runs");
     assert_eq!(number(&told, "zk_stage_sync_cnt"), writes, "each waited for the one before");
@@ -140,9 +139,9 @@ fn three_servers_count_what_each_did_for_the_others() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let leader = ensemble.leader(PATIENCE).expect("one leads");
     let follower = (leader + 1) % 3;
-    // Who follows later gets what was done before as history, which is counted nowhere.
+    // A follower that joins late receives earlier writes as history, which no metric counts.
     once(ensemble.member(leader), "both follow", |told| number(told, "zk_synced_followers") == 2);
-    // Before anything is counted, there are the key of the sessions' passwords and two sessions, and all have caught up.
+    // Before counting, wait until all servers have committed the key for session passwords and two sessions.
     let has_committed = |count| {
         move |told: &Told| {
             ["zk_commit_count", "zk_cnt_proposal_ack_creation_latency"].iter().all(|name| number(told, name) == count)
@@ -152,7 +151,7 @@ fn three_servers_count_what_each_did_for_the_others() {
     once(ensemble.member(leader), "the key, a session and a znode", has_committed(3));
     ensemble.member(follower).create("/of-follower", b"", 0).expect("made");
     let leader_before = once(ensemble.member(leader), "a session and a znode more", has_committed(5));
-    // What its client was answered for is applied there.
+    // The follower has applied every write that it has answered.
     let follower_before = once(ensemble.member(follower), "it serves", |_| true);
     ensemble.member(leader).create("/a", b"", 0).expect("made");
     for version in 1..=SETS as i32 {
@@ -162,7 +161,7 @@ fn three_servers_count_what_each_did_for_the_others() {
     for version in 1..=SETS as i32 {
         ensemble.member(follower).set("/b", b"x", version).expect("set");
     }
-    // On each of the two a znode, and the data.
+    // Each of the two servers receives one create and the sets.
     let own = 1 + SETS;
     let all = 2 * own;
 

@@ -1,5 +1,5 @@
-//! The versioned map gives all memory back: every byte that the process holds is counted, once with the pins dropped before
-//! the writer and once after it, on another thread. A test of its own, because its allocator counts everything.
+//! Checks that the versioned map frees all its memory. The pins are dropped once before the writer, and once after it
+//! on another thread. This is a separate test binary, because its allocator counts every byte of the process.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ struct Counting;
 
 static HELD: AtomicIsize = AtomicIsize::new(0);
 
-// SAFETY: hands everything to the system's allocator and counts.
+// SAFETY: only counts, and forwards every call to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(layout.size() as isize, Ordering::SeqCst);
@@ -70,7 +70,7 @@ fn edit_with_versions_alive(pins_go_first: bool) {
         }
         if step % 10 == 0 {
             pins.push_back(heap.cut());
-            // One in a hundred stays, as a snapshot would.
+            // Some pins stay for long, as a snapshot's pin would.
             if pins.len() > 20 {
                 let keep = pins.len() / 2;
                 pins.remove(keep);
@@ -93,7 +93,7 @@ fn edit_with_versions_alive(pins_go_first: bool) {
 
 #[test]
 fn all_memory_is_given_back() {
-    // Once before, for what the test harness and the threads keep for themselves.
+    // Warm up, so that the permanent allocations of the test harness and the threads are not counted.
     edit_with_versions_alive(false);
     for pins_go_first in [true, false] {
         let before = HELD.load(Ordering::SeqCst);

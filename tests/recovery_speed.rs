@@ -1,5 +1,5 @@
-//! How fast a million znodes come back from a snapshot and from the log, alone and with threads. A measurement, not a test:
-//! `cargo test --release --test recovery_speed -- --ignored --nocapture`.
+//! Measures the recovery of a million znodes from a snapshot and from the log, with and without helper threads. It is
+//! not a test: `cargo test --release --test recovery_speed -- --ignored --nocapture`.
 
 use std::time::Instant;
 

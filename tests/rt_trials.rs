@@ -1,10 +1,10 @@
-//! Trials of the runtime: what glommio 0.9.0 was suspected of, tried with our ways around it.
+//! Stress tests of the runtime. They exercise the suspected bugs of glommio 0.9.0 with our workarounds in place.
 //!
-//! Each trial prints its figures (`cargo test --test rt_trials -- --nocapture`). They run one at a time and take about half
-//! a minute together; `ZOO_TRIAL_SECONDS=3600` makes each long one last that long.
+//! Each trial prints its measurements (`cargo test --test rt_trials -- --nocapture`). They run one at a time and take
+//! about half a minute in total. `ZOO_TRIAL_SECONDS=3600` sets the duration of each long trial.
 //!
-//! A lost wake-up shows as a standstill: the executors' ticker, which would paper over it, is set to an hour, so a message
-//! that woke nobody stays where it is. Nothing here depends on how fast the machine is, only on whether it goes on.
+//! A lost wake-up shows as a stall. The executors' ticker would hide it, so the ticker is set to an hour. The trials
+//! depend only on progress, not on the speed of the machine.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -24,11 +24,11 @@ use zoo_server::rt::limits;
 use zoo_server::rt::listener::{Accepted, Listener};
 use zoo_server::rt::socket::Stream;
 
-/// A standstill of this long is a lost wake-up, on however slow a machine.
+/// A stall of this length means a lost wake-up, however slow the machine is.
 const STANDSTILL: Duration = Duration::from_secs(20);
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// One trial at a time: they measure the process.
+/// Trials run one at a time, because they measure the whole process.
 fn alone() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
@@ -89,7 +89,7 @@ impl Drop for Load {
     }
 }
 
-/// A small generator, so that a run can be told by its seed.
+/// A small random generator, so that a seed identifies a run.
 #[derive(Clone)]
 struct Random(u64);
 
@@ -118,7 +118,7 @@ impl Progress {
     }
 }
 
-/// Waits `length`, or panics when one of the stages stands still.
+/// Waits for `length`, and panics if a stage stalls.
 fn watch_progress(stages: &[(&str, Arc<Progress>)], length: Duration) {
     let start = Instant::now();
     let mut seen: Vec<(u64, Instant)> = stages.iter().map(|_| (0, start)).collect();
@@ -147,8 +147,8 @@ fn print_progress(stages: &[(&str, Arc<Progress>)], length: Duration) {
 
 // ---- 1: the lost wake-up ----
 
-/// A ring of two executors and a plain thread, through which bursts travel: thread, A, B, thread. Every burst ends with all
-/// three asleep, so each is a chance to lose a wake-up. Beside it A and B play ping-pong with single messages.
+/// Bursts travel around a ring: a plain thread, executor A, executor B, and back to the thread. All three sleep after
+/// every burst, so each burst can lose a wake-up. Meanwhile A and B also exchange single messages.
 fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Duration) {
     let load = with_load.then(Load::on_every_core);
     let stop = Arc::new(AtomicBool::new(false));
@@ -242,7 +242,7 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
                     let mut echo = vec![0; bytes.len()];
                     match stream.write_all(&bytes).and_then(|()| stream.read_exact(&mut echo)) {
                         Ok(()) => assert!(echo == bytes),
-                        // The executors end as soon as they are told to, and their connections with them.
+                        // The executors stop at once on request, which closes their connections.
                         Err(_) if stopped.load(Ordering::Relaxed) => break,
                         Err(error) => panic!("no echo: {error}"),
                     }
@@ -300,7 +300,8 @@ async fn serve(listener: Listener) {
     }
 }
 
-/// Two shards, one acceptor which gives the first of them seven connections of eight. Ends when the stop inbox closes.
+/// Starts two shards and an acceptor that gives seven of eight connections to the first. They stop when the stop inbox
+/// closes.
 fn start_shards(listener: Listener, options: &Options) -> (Sender<()>, Vec<JoinHandle>) {
     let mut shards = Vec::new();
     let mut senders: Vec<Sender<Accepted>> = Vec::new();
@@ -346,7 +347,7 @@ fn resident_bytes() -> u64 {
     pages * 4096
 }
 
-/// CPU time of the threads whose names begin so.
+/// The CPU time of the threads whose names start with one of `names`.
 fn cpu_time(names: &[&str]) -> Duration {
     let mut nanoseconds = 0;
     for task in fs::read_dir("/proc/self/task").expect("readable").flatten() {
@@ -359,7 +360,7 @@ fn cpu_time(names: &[&str]) -> Duration {
     Duration::from_nanos(nanoseconds)
 }
 
-/// Open descriptors by what they are: "socket", "anon_inode:[eventfd]" ...
+/// Counts open descriptors by type, such as "socket" or "anon_inode:[eventfd]".
 fn descriptors() -> BTreeMap<String, usize> {
     let mut kinds = BTreeMap::new();
     for entry in fs::read_dir("/proc/self/fd").expect("readable").flatten() {
@@ -382,7 +383,7 @@ fn sockets() -> usize {
 fn connect(addr: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(addr).expect("connects");
     stream.set_nodelay(true).expect("set");
-    // A bound, so that a server that stands still fails the trial rather than hang it.
+    // With a timeout, a stalled server fails the trial instead of hanging it.
     stream.set_read_timeout(Some(STANDSTILL)).expect("set");
     stream
 }
@@ -395,13 +396,13 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     let count = usize::try_from(files.saturating_sub(200) / 2).unwrap_or(usize::MAX).min(10_000);
     let listener = listen();
     let addr = listener.local_addr();
-    // The ticker as in the product: it is part of what idling costs.
+    // Use the production ticker, because it is part of the idle cost.
     let (stop, executors) = start_shards(listener, &Options::default());
     let resident = resident_bytes();
 
     let started = Instant::now();
     let mut clients: Vec<TcpStream> = (0..count).map(|_| connect(addr)).collect();
-    // Everyone speaks once: all are served.
+    // Every client sends one message and must get a response.
     for client in &mut clients {
         client.write_all(b"hello").expect("written");
     }
@@ -412,7 +413,7 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     }
     let connecting = started.elapsed();
 
-    // Nineteen of twenty messages on one connection of twenty, in waves.
+    // Send 95 % of the messages on 5 % of the connections, in waves.
     let mut random = Random(0x5EED_0002);
     let started = Instant::now();
     let mut messages = 0_u64;
@@ -461,7 +462,7 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
 #[test]
 fn shutdown_under_load_closes_everything() {
     let _alone = alone();
-    // Once before counting: what the first executor of a process makes for good is no leak.
+    // Warm up before counting: the first executor's permanent allocations are not a leak.
     let warm = listen();
     let (stop, executors) = start_shards(warm, &bare());
     join(stop, executors);
@@ -478,7 +479,7 @@ fn shutdown_under_load_closes_everything() {
                 thread::spawn(move || {
                     let mut streams: Vec<TcpStream> = (0..25).map(|_| connect(addr)).collect();
                     let bytes = [7; 2000];
-                    // Until the server closes: never a lasting silence.
+                    // Responses must keep arriving until the server closes the connection.
                     'busy: loop {
                         for stream in &mut streams {
                             if stream.write_all(&bytes).is_err() {
@@ -540,7 +541,7 @@ fn a_panic_in_a_task_is_reported_and_with_the_binarys_hook_aborts() {
         let _ = start("panics", bare(), panics).join();
         unreachable!("the hook aborts");
     }
-    // Without the hook: the thread ends, others go on.
+    // Without the hook, only the panicking thread ends.
     let (sender, mut receiver) = inbox::channel::<u8>(1);
     let other = start("other", bare(), move || async move {
         assert_eq!(receiver.recv_many(&mut Vec::new(), 1).await, Ok(1));
@@ -577,7 +578,7 @@ fn churn_leaks_neither_descriptors_nor_memory() {
             connections += streams.len() as u64;
             for stream in &mut streams {
                 match random.below(4) {
-                    // Some leave without a word, some without hearing the answer.
+                    // Some clients close without sending, and some without reading the response.
                     0 => {}
                     1 => stream.write_all(b"and gone").expect("written"),
                     _ => {
@@ -588,7 +589,7 @@ fn churn_leaks_neither_descriptors_nor_memory() {
                 }
             }
         }
-        // The server closes its ends when it hears of ours.
+        // The server closes its sockets only after it notices that we closed ours.
         let settled = Instant::now();
         loop {
             let now = sockets();
@@ -613,9 +614,10 @@ fn churn_leaks_neither_descriptors_nor_memory() {
     join(stop, executors);
 }
 
-// ---- and a full disk, for real ----
+// ---- a real full disk ----
 
-/// In a mount namespace of its own, on a file system of 4 MiB: needs no root, but a kernel that lets users make one.
+/// Runs in its own mount namespace, on a file system of 4 MiB. It needs no root, but the kernel must let users create
+/// namespaces.
 #[test]
 fn a_full_disk_is_told_and_room_is_found_again() {
     use zoo_server::rt::ring::{self, Ring};
@@ -675,9 +677,10 @@ fn a_full_disk_is_told_and_room_is_found_again() {
     println!("full after {written} bytes, direct: {}", disk.is_direct());
 }
 
-// ---- and what a wake-up costs ----
+// ---- the cost of a wake-up ----
 
-/// A lone durable write: executor, log thread, disk, executor; beside the same write made by the log thread for itself.
+/// Measures one durable write from an executor through the log thread and back. Compares it with a direct write by the
+/// log thread.
 #[test]
 fn a_lone_durable_write_is_measured() {
     use zoo_server::rt::ring::{self, Ring};
@@ -700,7 +703,7 @@ fn a_lone_durable_write_is_measured() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let mut disk = Ring::open(folder.path(), &ring::Options::default()).expect("opens");
     let file = disk.create("log", (ROUNDS * BLOCK) as u64).expect("created");
-    // Written ahead, then written alone.
+    // The first pass fills the file, and the second measures direct writes.
     let mut alone_times = Vec::new();
     for pass in 0..2 {
         for round in 0..ROUNDS {

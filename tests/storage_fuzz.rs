@@ -1,7 +1,9 @@
-//! Seeded mutation of log segments and snapshots: whatever the bytes are, reading them gives an answer and never a panic.
+//! Seeded mutation of log segments and snapshots. Reading arbitrary bytes must return a result or an error, and never
+//! panic.
 //!
-//! Half of the mutants get their checksums made right again, so that they reach the code behind the checksums. A failing
-//! seed is printed; `STORAGE_FUZZ_SEED=<n>` runs that one alone, `STORAGE_FUZZ_EXECUTIONS=<n>` so many.
+//! Half of the mutants get their checksums recomputed, so that they reach the code after the checksum checks. A failing
+//! seed is printed. `STORAGE_FUZZ_SEED=<n>` runs only that seed, and `STORAGE_FUZZ_EXECUTIONS=<n>` sets the number of
+//! runs.
 
 use std::panic;
 
@@ -35,7 +37,7 @@ impl Random {
     }
 }
 
-/// Small, but with everything: a segment with two frames, and a snapshot with sessions, lists and znodes.
+/// Small but complete inputs: a segment with two frames, and a snapshot with sessions, lists and znodes.
 fn seeds() -> Vec<Vec<u8>> {
     let disk = SimDisk::new(1);
     let mut options = DurableTreeOptions::new(9);
@@ -56,7 +58,7 @@ fn seeds() -> Vec<Vec<u8>> {
         })
         .collect();
     assert!(seeds.len() >= 2);
-    // And one with sessions, by hand.
+    // Add a handwritten snapshot with sessions.
     let mut writer = SnapshotWriter::new(1, SnapshotInfo { zxid: Zxid(3), sessions: 1, ..SnapshotInfo::default() });
     let mut block = BlockBuf::zeroed(0);
     let mut bytes = Vec::new();
@@ -73,7 +75,7 @@ fn seeds() -> Vec<Vec<u8>> {
 fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
     for _ in 0..1 + random.draw(4) {
         let len = bytes.len();
-        // Most fields stand at the beginning of a block.
+        // Most fields are at the beginning of a block.
         let at = match random.draw(3) {
             0 => random.draw(len),
             _ => (random.draw(len / BLOCK_LEN + 1) * BLOCK_LEN + random.draw(120)).min(len.saturating_sub(1)),
@@ -115,7 +117,7 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
     }
 }
 
-/// Makes the checksums of headers right for what stands there now.
+/// Recomputes the checksums of the headers.
 fn mend(bytes: &mut [u8]) {
     if bytes.len() >= segment_field::LEN && bytes.starts_with(b"zoosegmt") {
         let crc = crc32fast::hash(&bytes[..segment_field::CRC]);
@@ -173,8 +175,8 @@ fn no_bytes_make_a_reader_panic() {
     assert!(count < 1000 || answers.len() > 100, "mutants reach many places: {}", answers.len());
 }
 
-/// The guided fuzzing of `tests/fuzz/run` is not run with the tests: what it begins from is, and each with a byte changed here and
-/// there, so that its targets stay true to the formats.
+/// The tests do not run the guided fuzzing of `tests/fuzz/run`. They run its seeds, also with a few bytes changed, so
+/// that its targets keep up with the formats.
 #[test]
 fn the_targets_of_guided_fuzzing_run() {
     type Target = fn(&[u8]) -> u64;

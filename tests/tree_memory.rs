@@ -1,5 +1,5 @@
-//! The tree's budget of memory (design, decision 1): at most 300 bytes a znode beside its path and its data, the allocator's
-//! own included. In a process of its own, because it counts what the whole process holds.
+//! Checks the tree's memory budget (design, decision 1): at most 300 bytes per znode besides its path and data,
+//! including allocator overhead. This is a separate test binary, because it counts the memory of the whole process.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ const ZNODES: usize = 60_000;
 const BATCH: usize = 32;
 const VERSIONS_ALIVE: usize = 4;
 
-/// Counts the bytes that the process holds, with the allocator's own (glibc: eight a block, in steps of 16).
+/// Counts the allocated bytes, including allocator overhead (glibc: 8 bytes per block, rounded up to 16).
 struct Counting;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -27,7 +27,7 @@ fn cost(layout: Layout) -> usize {
     ((layout.size() + 8).next_multiple_of(16)).max(32)
 }
 
-// SAFETY: hands everything to the system's allocator and counts.
+// SAFETY: only counts, and forwards every call to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(cost(layout), Ordering::Relaxed);
@@ -59,7 +59,7 @@ fn create(tree: &mut Tree, zxid: usize, path: &str) {
     assert_eq!(applied.err, ErrorCode::OK, "{path}");
 }
 
-/// Bytes a znode beside path and data, where each parent has as many children as `siblings`.
+/// The bytes per znode besides path and data, if each parent has `siblings` children.
 fn bytes_a_znode(siblings: usize) -> usize {
     let mut tree = Tree::new(Options { hash_seed: 1, ..Options::default() });
     for parent in 0..ZNODES / siblings {
@@ -86,7 +86,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
 
 #[test]
 fn a_znode_takes_at_most_300_bytes_beside_path_and_data() {
-    // One test, one after the other: another thread's memory would be counted in.
+    // Run the cases sequentially in one test, because another thread's memory would be counted too.
     for siblings in [ZNODES, 100, 1] {
         let bytes = bytes_a_znode(siblings);
         println!("{siblings} children a parent: {bytes} bytes a znode");

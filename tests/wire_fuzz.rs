@@ -1,7 +1,8 @@
-//! Seeded mutation of what clients send: whatever the bytes are, the server answers with sense or closes, and its log tells
-//! the same story to another tree. `tests/fuzz/run` does the same for longer, and guided by coverage.
+//! Seeded mutation of client input. For arbitrary bytes, the server must respond validly or close the connection, and
+//! its log must replay to the same tree. `tests/fuzz/run` does the same for longer, guided by coverage.
 //!
-//! A failing seed is printed; `WIRE_FUZZ_SEED=<n>` runs that one alone, `WIRE_FUZZ_EXECUTIONS=<n>` so many.
+//! A failing seed is printed. `WIRE_FUZZ_SEED=<n>` runs only that seed, and `WIRE_FUZZ_EXECUTIONS=<n>` sets the number
+//! of runs.
 
 use std::panic;
 
@@ -27,7 +28,7 @@ impl Random {
     }
 }
 
-/// Where the steps of a script begin, and its end.
+/// The offset of each step of a script, followed by the script's end.
 fn steps(script: &[u8]) -> Vec<usize> {
     let mut at = 1;
     let mut starts = vec![at];
@@ -47,7 +48,7 @@ fn mutate(script: &mut Vec<u8>, seeds: &[(String, Vec<u8>)], random: &mut Random
         let starts = steps(script);
         let cut = starts[random.draw(starts.len())];
         match random.draw(8) {
-            // A step of another script, or all of it from there.
+            // Splice in one step of another script, or its whole tail.
             0 | 1 => {
                 let donor = &seeds[random.draw(seeds.len())].1;
                 let donor_starts = steps(donor);
@@ -56,25 +57,25 @@ fn mutate(script: &mut Vec<u8>, seeds: &[(String, Vec<u8>)], random: &mut Random
                 let taken = donor[donor_starts[from]..donor_starts[to.max(from)]].to_vec();
                 script.splice(cut..cut, taken);
             }
-            // A step less.
+            // Remove a step.
             2 => {
                 if let Some(&end) = starts.iter().find(|&&start| start > cut) {
                     script.drain(cut..end);
                 }
             }
-            // Another connection, other options.
+            // Change the connection or the options.
             3 => {
                 let at = if random.draw(4) == 0 { 0 } else { cut.min(script.len() - 1) };
                 script[at] ^= 1 << random.draw(if at == 0 { 5 } else { 2 });
             }
-            // A number or a length.
+            // Change a number or a length.
             4 => {
                 let at = random.draw(script.len());
                 let number = [0, 1, -1, i32::MAX, i32::MIN, random.draw(120) as i32 - 12][random.draw(6)];
                 let end = (at + 4).min(script.len());
                 script[at..end].copy_from_slice(&number.to_be_bytes()[..end - at]);
             }
-            // An operation.
+            // Change an opcode.
             5 => {
                 if let Some(op) = script.get_mut(cut + 7..cut + 11) {
                     let number = [1, 2, 4, 5, 7, 9, 14, 15, 19, 21, 22, 101, 105, 106, -11][random.draw(15)];

@@ -1,5 +1,5 @@
-//! A load that is the same every time: every connection sends a burst of requests with one write, then every connection takes its
-//! answers, and so on. Slow on purpose: between two bursts nothing is under way.
+//! A reproducible load. Every connection sends a burst of requests with one write, then every connection reads its
+//! responses, and so on. It is slow on purpose: no request is in flight between two bursts.
 
 use std::io::{self, BufRead, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -28,7 +28,7 @@ pub(crate) struct Args {
     kind: Kind,
     #[arg(long, default_value_t = 32)]
     connections: usize,
-    /// Requests of a burst, on each connection.
+    /// Requests per burst and connection.
     #[arg(long, default_value_t = 32)]
     outstanding: usize,
     #[arg(long, default_value_t = 20)]
@@ -83,7 +83,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes so many frames.
+    /// Reads `count` frames.
     fn frames(&mut self, count: usize, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut left = count;
         let mut chunk = [0; 1 << 16];
@@ -107,7 +107,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes so many answers, all of them good.
+    /// Reads `count` responses and checks their error codes.
     fn answers(&mut self, count: usize, may: ErrorCode) -> io::Result<()> {
         self.frames(count, |frame| {
             let header = ReplyHeader::decode(&mut Reader::new(frame)).map_err(io::Error::other)?;
@@ -160,7 +160,7 @@ fn create(connections: &mut [Connection], args: &Args) -> io::Result<()> {
     Ok(())
 }
 
-/// Says that it is so far, and waits for a line.
+/// Prints `word`, and waits for a line of input.
 fn stand_by(word: &str) -> io::Result<()> {
     println!("{word}");
     io::stdout().flush()?;

@@ -1,5 +1,5 @@
-//! Counts that do not flutter: allocations a request, printed; and the works that `benches/counts` runs under callgrind, or beside
-//! strace.
+//! Deterministic counts. Prints the allocations per request, and provides the workloads that `benches/counts` runs
+//! under callgrind or strace.
 //!
 //! ```sh
 //! cargo bench --bench counted                                        # the table of allocations
@@ -23,7 +23,7 @@ use parts::reads::{Reads, Watches};
 use parts::writes::Writes;
 use parts::zab::Ensemble;
 
-/// Counts what is asked of the system's allocator. Growing a block counts as an allocation.
+/// Counts calls to the system allocator. Growing a block counts as an allocation.
 struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
@@ -34,7 +34,7 @@ fn count(len: usize) {
     BYTES.fetch_add(len as u64, Ordering::Relaxed);
 }
 
-// SAFETY: hands everything to the system's allocator and counts.
+// SAFETY: only counts, and forwards every call to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
@@ -65,14 +65,14 @@ static COUNTING: Counting = Counting;
 
 /// Znodes in the trees.
 const ZNODES: usize = 10_000;
-/// Turns before anything is counted, so that buffers have grown.
+/// Iterations before counting starts, so that buffers have grown.
 const WARM_UP: usize = 200;
 
 #[derive(Parser)]
 struct Args {
     #[command(subcommand)]
     what: Option<What>,
-    /// Passed by cargo; without meaning here.
+    /// Passed by cargo, and ignored.
     #[arg(long, hide = true, global = true)]
     bench: bool,
 }
@@ -81,20 +81,20 @@ struct Args {
 enum What {
     /// The table of allocations (the default).
     Allocations,
-    /// Names the works.
+    /// Lists the workloads.
     List,
-    /// Does a work so many times; of that, `counted_turns` is what counts.
+    /// Repeats a workload. Only the work in `counted_turns` is counted.
     Turns {
         #[arg(long)]
         work: String,
         #[arg(long)]
         turns: usize,
     },
-    /// Asks a server for so much, connection by connection in bursts; `ready`, `done` on the output, a line of input before each.
+    /// Sends bursts of requests to a server. Prints `ready` and `done`, and waits for a line of input at each.
     Load(load::Args),
 }
 
-/// A work, and how many requests a turn of it is.
+/// A workload, and its number of requests per iteration.
 struct Work {
     name: &'static str,
     requests: usize,
@@ -132,13 +132,13 @@ fn writes(batch: usize) -> Box<dyn FnMut()> {
     })
 }
 
-/// The event's frame for one watcher, and its watch again if it was spent.
+/// Encodes the event for one watcher, and sets the watch again if it was one-shot.
 fn watches(kind: WatchKind) -> Box<dyn FnMut()> {
     let mut watches = Watches::new(kind, ZNODES, 1);
     Box::new(move || watches.fire_and_renew())
 }
 
-/// The leader and two followers, through commit.
+/// Replicates and commits a batch on a leader and two followers.
 fn proposals(batch: usize) -> Box<dyn FnMut()> {
     let mut ensemble = Ensemble::new();
     Box::new(move || ensemble.commit(batch))
@@ -148,7 +148,7 @@ fn work(name: &str) -> &'static Work {
     WORKS.iter().find(|work| work.name == name).unwrap_or_else(|| panic!("no work {name}: see `list`"))
 }
 
-/// What callgrind is told to look at.
+/// The function that callgrind measures.
 #[inline(never)]
 fn counted_turns(turn: &mut dyn FnMut(), turns: usize) {
     for _ in 0..turns {
@@ -176,7 +176,7 @@ fn main() {
         What::List => WORKS.iter().for_each(|work| println!("{} {}", work.name, work.requests)),
         What::Turns { work: name, turns } => {
             let mut turn = (work(&name).make)();
-            // Not the counted function: the compiler must not know that it is the same.
+            // Warm up outside `counted_turns`. The compiler must not merge the two loops.
             (0..WARM_UP).for_each(|_| turn());
             counted_turns(&mut *turn, turns);
         }

@@ -1,4 +1,4 @@
-//! The least that a durable write can be: 4 KiB into a file that was written before, and a sync, by the thread that answers.
+//! The cheapest possible durable write: the responding thread overwrites 4 KiB of an existing file and syncs it.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use zoo_server::rt::limits::spawn_thread;
 use zoo_server::storage::disk::{BLOCK_LEN, BlockBuf};
 
-/// Written from the beginning again behind this.
+/// Writes wrap around at this offset.
 const LEN: u64 = 16 << 20;
 
 /// A file that is overwritten block by block.
@@ -21,7 +21,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// A new file with all its blocks written; whoever asked for it removes it.
+    /// Creates the file and writes all its blocks. The caller must remove it.
     pub(crate) fn create(path: &Path) -> io::Result<Self> {
         let file =
             OpenOptions::new().write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT).open(path)?;
@@ -30,15 +30,15 @@ impl Log {
         Ok(Self { file, block: BlockBuf::zeroed(BLOCK_LEN), offset: 0 })
     }
 
-    /// One more block, durable when this returns.
+    /// Writes the next block, which is durable when this returns.
     pub(crate) fn append(&mut self) -> io::Result<()> {
         self.file.write_all_at(self.block.bytes(), self.offset)?;
         self.offset = (self.offset + BLOCK_LEN as u64) % LEN;
         self.file.sync_data()
     }
 
-    /// The same by a thread that does nothing else, as in a server whose log must keep nobody from his reads: who calls waits for it, and
-    /// both are woken once. The thread ends with what is returned.
+    /// Moves the writes to a dedicated thread, as in a server whose log must not block reads. The caller waits for each
+    /// write, so each thread is woken once. The thread ends when the returned value is dropped.
     pub(crate) fn apart(mut self) -> io::Result<impl FnMut() -> io::Result<()> + Send> {
         let (ask, asked) = mpsc::channel::<()>();
         let (tell, told) = mpsc::channel();

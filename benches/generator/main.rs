@@ -1,4 +1,5 @@
-//! Is the load generator the bottleneck? `zoo-server bench` on one core against a responder of canned answers on another.
+//! Checks whether the load generator is the bottleneck. Runs `zoo-server bench` on one core against a responder with
+//! canned responses on another.
 //!
 //! ```sh
 //! cargo bench --bench generator
@@ -8,8 +9,8 @@
 //! cargo bench --bench generator -- --serve --log /some/file --apart  # by a thread of its own
 //! ```
 //!
-//! Prints what it drives a second, and what that is for each second of processor time that it was given, which does not suffer
-//! from what else the machine has to do.
+//! Prints the requests per second, and per second of the generator's CPU time. Other load on the machine does not
+//! affect the latter.
 
 mod log;
 mod responder;
@@ -28,27 +29,27 @@ use responder::{BeforeAnswers, Character, Responder};
 /// Measures the load generator itself.
 #[derive(Parser, Debug)]
 struct Args {
-    /// Rounds; the median is told.
+    /// The number of rounds. The median is reported.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Seconds of each, after one of warm-up.
+    /// Seconds per round, after one second of warm-up.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
-    /// Measures nothing: the responder alone, on any core. Prints where it listens, and ends with its standard input.
+    /// Only runs the responder, on any core. Prints its address, and exits when standard input is closed.
     #[arg(long)]
     serve: bool,
-    /// With `--serve`: writes are made durable in this file before they are answered, as simply as it can be done.
+    /// With `--serve`: syncs each write to this file, in the simplest possible way, before responding.
     #[arg(long, value_name = "FILE", requires = "serve")]
     log: Option<PathBuf>,
-    /// With `--log`: by a thread that does nothing else.
+    /// With `--log`: writes on a dedicated thread.
     #[arg(long, requires = "log")]
     apart: bool,
-    /// Passed by cargo; without meaning here.
+    /// Passed by cargo, and ignored.
     #[arg(long, hide = true)]
     bench: bool,
 }
 
-/// Workload, connections, outstanding on each.
+/// The workload, the number of connections, and the outstanding requests per connection.
 const ROWS: [(&str, u32, u32); 4] = [("get", 32, 32), ("get", 32, 128), ("set", 32, 32), ("get", 1, 1)];
 
 fn main() -> ExitCode {
@@ -85,7 +86,7 @@ fn main() -> ExitCode {
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Answers until whoever started it closes its standard input.
+/// Serves requests until standard input is closed.
 fn serve(log: Option<&Path>, is_apart: bool) -> ExitCode {
     let durable = |path| -> io::Result<BeforeAnswers> {
         let mut log = Log::create(path)?;
@@ -110,7 +111,7 @@ fn serve(log: Option<&Path>, is_apart: bool) -> ExitCode {
     }
 }
 
-/// Requests a second, and for each second of the generator's processor time.
+/// Returns the requests per second, and per second of the generator's CPU time.
 fn measure(
     ours: usize,
     theirs: usize,
@@ -128,7 +129,7 @@ fn measure(
         .args(["--outstanding", &outstanding.to_string(), "--json"])
         .arg(&json)
         .stdout(Stdio::null());
-    // A child begins on the core of the thread that makes it.
+    // A child process starts on the core of the thread that spawns it.
     let done = spawn_thread("spawner", Some(ours), move || command.status()).map_err(|error| error.to_string())?;
     let status = done.join().expect("the spawner ends").map_err(|error| error.to_string())?;
     if !status.success() {

@@ -1,5 +1,5 @@
-//! A server that knows nothing: it answers ZooKeeper's requests from templates, on one core, so that a load generator can be
-//! measured and tested against it. It can be told to misbehave.
+//! A stub server that answers ZooKeeper requests from templates, on one core. It serves to measure and test a load
+//! generator, and can be configured to misbehave.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -19,28 +19,28 @@ use zoo_server::wire::op::OpCode;
 use zoo_server::wire::response::{put_header_reply, put_reply};
 use zoo_server::wire::stat::Stat;
 
-/// Digits at the end of the generator's paths and at the head of its data.
+/// The number of digits at the end of the generator's paths and at the start of its data.
 const DIGITS: usize = 9;
 
-/// How long the responder sleeps at most before it looks whether it is to end.
+/// The longest time that the responder sleeps before it checks whether to stop.
 const TICK: Duration = Duration::from_millis(20);
 
 const LISTENER: usize = usize::MAX;
 
-/// What it answers, and where it misbehaves. Numbers count requests for data.
+/// The responder's data and misbehavior. The numbers count getData requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Character {
     /// Bytes of data in each znode.
     pub(crate) data_len: usize,
-    /// Stands still once, so long after the first request for data, for so long.
+    /// Pauses once: the delay after the first getData, and the length of the pause.
     pub(crate) pause: Option<(Duration, Duration)>,
-    /// Each so many-th is answered with NODEEXISTS.
+    /// Answers every n-th request with NODEEXISTS.
     pub(crate) error_each: u64,
-    /// Each so many-th is answered with another key's data.
+    /// Answers every n-th request with another key's data.
     pub(crate) wrong_each: u64,
-    /// The so many-th is answered as if it was the one behind it.
+    /// Answers the n-th request as if it were the next one.
     pub(crate) out_of_turn_at: u64,
-    /// At the so many-th the connection is closed instead of an answer.
+    /// Closes the connection instead of answering the n-th request.
     pub(crate) close_at: u64,
 }
 
@@ -50,10 +50,10 @@ impl Default for Character {
     }
 }
 
-/// What a responder does when writes have come, before it answers.
+/// A hook that runs after writes have arrived and before they are answered.
 pub(crate) type BeforeAnswers = Box<dyn FnMut() -> io::Result<()> + Send>;
 
-/// A running responder, ended when dropped.
+/// A running responder, which stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Responder {
     address: SocketAddr,
@@ -62,12 +62,12 @@ pub(crate) struct Responder {
 }
 
 impl Responder {
-    /// Starts on a free port of the loopback, on a core if one is given.
+    /// Starts on a free loopback port, pinned to `core` if given.
     pub(crate) fn start(core: Option<usize>, character: Character) -> io::Result<Self> {
         Self::start_with(core, character, None)
     }
 
-    /// The same, and `before_answers` is called when writes have come, before they are answered.
+    /// Like `start`, but calls `before_answers` before it answers writes.
     pub(crate) fn start_with(
         core: Option<usize>,
         character: Character,
@@ -86,7 +86,7 @@ impl Responder {
         Ok(Self { address, stop, thread: Some(spawn_thread("responder", core, serve)?) })
     }
 
-    /// Where it listens.
+    /// The listen address.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -157,7 +157,7 @@ impl Serving {
         }
     }
 
-    /// Answers what has come; false if the connection is at its end.
+    /// Answers the received requests. Returns false if the connection has ended.
     fn serve(&mut self, at: usize) -> bool {
         let Some(line) = &mut self.lines[at] else {
             return true;
@@ -208,15 +208,15 @@ impl Serving {
 
 struct Replies {
     character: Character,
-    /// The answer to a getData but for xid and digits.
+    /// The getData response, except for the xid and the digits.
     data: Vec<u8>,
-    /// The answer to exists and setData but for the xid.
+    /// The exists and setData response, except for the xid.
     stat: Vec<u8>,
     requests: u64,
     sessions: i64,
     began: Option<Instant>,
     has_paused: bool,
-    /// A write was among the requests since somebody asked.
+    /// Whether a write has arrived since the last check.
     has_written: bool,
 }
 
@@ -249,12 +249,12 @@ impl Replies {
             && began.elapsed() >= after
         {
             self.has_paused = true;
-            // This is the behaviour that is asked for, not a wait for anything.
+            // This sleep is the configured pause, not synchronization.
             thread::sleep(pause);
         }
     }
 
-    /// Answers the whole frames; how many bytes they had, and whether the connection goes on.
+    /// Answers all complete frames. Returns their total length, and whether the connection stays open.
     fn answer(&mut self, bytes: &[u8], has_session: &mut bool, out: &mut Vec<u8>) -> (usize, bool) {
         let mut at = 0;
         while let Some(head) = bytes[at..].first_chunk::<4>() {
@@ -311,7 +311,7 @@ impl Replies {
         });
     }
 
-    /// False if the connection is to end.
+    /// Returns false if the connection must be closed.
     fn get(&mut self, xid: i32, body: &[u8], out: &mut Vec<u8>) -> bool {
         self.requests += 1;
         if self.requests == 1 {
@@ -330,7 +330,7 @@ impl Replies {
         out.extend_from_slice(&self.data);
         let xid = if self.requests == character.out_of_turn_at { xid + 1 } else { xid };
         out[start + 4..start + 8].copy_from_slice(&xid.to_be_bytes());
-        // The path's last digits, before the watch's byte, become the data's first.
+        // Copy the path's last digits, which precede the watch flag, to the start of the data.
         let digits = body.len() - 1 - DIGITS;
         if character.data_len >= DIGITS && !is_turn(character.wrong_each) {
             out[start + 24..start + 24 + DIGITS].copy_from_slice(&body[digits..digits + DIGITS]);

@@ -1,10 +1,10 @@
-//! The log thread's loop around the product's own log core and ring, on a real folder, with batches that make frames of exactly
-//! one length: what `fio-profiles/run` lays beside fio's writes of that length.
+//! Drives the real log core and ring on a real folder, with batches that produce frames of an exact length.
+//! `fio-profiles/run` compares the results with fio's writes of that length.
 //!
-//! The loop is that of `server/log_thread.rs` (take, step, wait, complete, report) with the replica's part in the same thread:
-//! the next batch is put together while a frame is on its way to the disk, as it is in a server under load, and waits in the
-//! core's queue when the frame is durable. With nothing handed over ahead it is the loop of a lone writer, who waits for his
-//! answer before he writes again.
+//! The loop is that of `server/log_thread.rs` (take, step, wait, complete, report), but the replica's work runs on the
+//! same thread. As in a loaded server, the next batch is built while a frame is being written, and waits in the core's
+//! queue. If no batches are submitted ahead, the loop models a single writer that waits for each response before it
+//! writes again.
 
 use std::fs;
 use std::path::Path;
@@ -20,11 +20,11 @@ use zoo_server::storage::log::{Batch, BatchBuilder};
 use zoo_server::storage::recovery;
 use zoo_server::storage::snapshot::{SnapshotInfo, SnapshotSource};
 
-/// Names the log of a bench.
+/// The log id used by the benchmarks.
 const LOG_ID: u64 = 0x0be7_c410;
-/// Payload of a record: a setData of 100 bytes in a log of Apache's records, header and digest included.
+/// A record's payload length: a setData of 100 bytes in Apache's record format, including header and digest.
 const PAYLOAD_LEN: usize = 184;
-/// Frames before anything is measured: enough for the segments in use and ahead to be written with zeros.
+/// The number of warm-up frames: enough for the current and the next segments to be zero-filled.
 pub(crate) const WARM_UP_FRAMES: usize = 640;
 
 /// A log in a folder.
@@ -32,7 +32,7 @@ pub(crate) struct Log {
     disk: Ring,
     core: LogCore,
     zxid: Zxid,
-    /// Frames handed over and not yet durable, oldest first: each one's last zxid.
+    /// The last zxid of each submitted frame that is not yet durable, oldest first.
     under_way: Vec<Zxid>,
     completions: Vec<Completion>,
     snapshots_done: usize,
@@ -41,7 +41,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Begins a log in a folder that is empty or new.
+    /// Creates a log in an empty or new folder.
     pub(crate) fn begin(folder: &Path, durability: Option<Durability>, options: Options) -> Self {
         fs::create_dir_all(folder).expect("the bench's folder can be made");
         let how = ring::Options { durability, ..ring::Options::default() };
@@ -68,7 +68,8 @@ impl Log {
         self.disk.durability()
     }
 
-    /// Records that make a frame of exactly this length: of [`PAYLOAD_LEN`], and a longer one at the end.
+    /// A batch that fills a frame of exactly this length: records of [`PAYLOAD_LEN`] bytes, and a longer one at the
+    /// end.
     pub(crate) fn batch_of_frame(&mut self, frame_len: usize) -> Batch {
         let records_len = records_len_of(frame_len);
         let mut builder = self.builder();
@@ -83,7 +84,7 @@ impl Log {
         builder.finish().expect("at least one record")
     }
 
-    /// So many records of [`PAYLOAD_LEN`].
+    /// A batch of `records` records of [`PAYLOAD_LEN`] bytes.
     pub(crate) fn batch_of_records(&mut self, records: usize) -> Batch {
         let mut builder = self.builder();
         for _ in 0..records {
@@ -97,14 +98,15 @@ impl Log {
         self.core.take_spare_buffer().map_or_else(BatchBuilder::new, BatchBuilder::reuse)
     }
 
-    /// Hands a batch to the core; the disk has it when this returns, unless another frame is under way. It may be durable already.
+    /// Submits a batch to the core. On return the write has started, unless another frame is in flight. It may already
+    /// be durable.
     pub(crate) fn append(&mut self, batch: Batch) {
         self.under_way.push(batch.last());
         self.core.handle(Command::Append(batch));
         self.step();
     }
 
-    /// Batches that were handed over and are not durable.
+    /// The number of submitted batches that are not yet durable.
     pub(crate) fn pending(&self) -> usize {
         self.under_way.len()
     }
@@ -122,7 +124,8 @@ impl Log {
         }
     }
 
-    /// Lets the core write its segments with zeros. Not until it has been quiet for a while: the sync behind them may take long.
+    /// Waits until the core has zero-filled its segments. Waiting for a quiet period would not do, because the final
+    /// sync may be slow.
     pub(crate) fn settle(&mut self) {
         while !self.core.is_prepared() {
             self.step();
@@ -137,7 +140,7 @@ impl Log {
     fn step(&mut self) {
         while self.core.step(&mut self.disk) {
             self.report();
-            // As the log thread does between steps: what is complete meanwhile is not kept waiting.
+            // Poll for completions between steps, as the log thread does.
             self.disk.wait(false, &mut self.completions).expect("the disk works");
             for completion in self.completions.drain(..) {
                 self.core.complete(completion);
@@ -158,7 +161,7 @@ impl Log {
         }
     }
 
-    /// Removes segments that are long behind, so that the bench needs little room: all but the newest three.
+    /// Removes all but the newest three segments, so that the benchmark needs little space.
     pub(crate) fn remove_old(&mut self) {
         while let Ok(Some(_)) = self.exists(self.oldest + 3) {
             let _ = self.disk.remove(&segment_name(self.oldest));
@@ -172,7 +175,7 @@ impl Log {
         Ok(entries.iter().any(|entry| entry.name == name).then_some(()))
     }
 
-    /// Starts a snapshot of so many bytes, made of nothing.
+    /// Starts a snapshot of `len` filler bytes.
     pub(crate) fn start_snapshot(&mut self, len: u64) {
         let info = SnapshotInfo {
             zxid: self.zxid,
@@ -194,7 +197,7 @@ impl Log {
         self.snapshots_done
     }
 
-    /// Reads a file of this name from its beginning to its end through the disk, as recovery does; its length.
+    /// Reads a whole file through the disk layer, as recovery does. Returns its length.
     pub(crate) fn read_whole(&mut self, name: &str, into: &mut Vec<u8>) -> usize {
         let file: FileId = self.disk.open(name).expect("the segment is there");
         let len = self.disk.len(file).expect("it has a length") as usize;
@@ -206,7 +209,7 @@ impl Log {
     }
 }
 
-/// A record of a snapshot: bytes without meaning, which only recovery would miss.
+/// A snapshot record of meaningless bytes. Only recovery would notice that it is invalid.
 const FILLER: [u8; 200] = [0x3c; 200];
 
 struct Filler {
@@ -230,10 +233,10 @@ impl SnapshotSource for Filler {
     }
 }
 
-/// The most bytes of records in a frame of this length.
+/// The maximum number of record bytes in a frame of this length.
 pub(crate) fn records_len_of(frame_len: usize) -> usize {
     assert!(frame_len.is_multiple_of(BLOCK_LEN), "a frame of {frame_len} bytes");
-    // Layouts are close to the records' length, but for the table of the sectors' CRCs.
+    // A frame is only slightly longer than its records, apart from the table of sector CRCs.
     let (mut low, mut high) = (1, frame_len - FRAME_HEADER_LEN);
     while low < high {
         let middle = (low + high).div_ceil(2);
@@ -243,11 +246,11 @@ pub(crate) fn records_len_of(frame_len: usize) -> usize {
     low
 }
 
-/// What [`measure`] saw.
+/// The results of [`measure`].
 pub(crate) struct Measured {
     pub(crate) frames: usize,
     pub(crate) took: Duration,
-    /// From one frame's durability to the next one's, sorted.
+    /// The intervals between consecutive frames becoming durable, sorted.
     pub(crate) gaps: Vec<Duration>,
 }
 
@@ -256,22 +259,22 @@ pub(crate) struct Measured {
 pub(crate) struct Plan {
     /// Bytes of a frame.
     pub(crate) frame_len: usize,
-    /// How many batches are handed over before the one before them is durable.
+    /// How many batches are submitted before the previous one is durable.
     pub(crate) ahead: usize,
-    /// Frames before anything is measured.
+    /// The number of warm-up frames.
     pub(crate) warm_up: usize,
-    /// How long then.
+    /// The duration of the measurement.
     pub(crate) time: Duration,
-    /// At most so many frames.
+    /// The maximum number of frames.
     pub(crate) frames_max: usize,
-    /// Length of the snapshots that are written beside it, one behind the other.
+    /// The length of the snapshots that are written concurrently, one after another.
     pub(crate) snapshots: Option<u64>,
 }
 
 /// Appends frames of one length, each as soon as the one before is durable.
 ///
-/// To put a batch together is the replica's work, on its own core: where batches are handed over ahead its time counts only if the
-/// disk is busy meanwhile, and then delays nothing. It counts where a lone writer is played.
+/// In a server, the replica builds batches on its own core. If batches are submitted ahead, building overlaps with disk
+/// writes and delays nothing. With a single writer, the build time is part of the result.
 pub(crate) fn measure(log: &mut Log, plan: Plan) -> Measured {
     let Plan { frame_len, ahead, warm_up, time, frames_max, snapshots } = plan;
     let mut gaps = Vec::with_capacity(1 << 16);

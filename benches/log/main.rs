@@ -1,4 +1,4 @@
-//! The log on a real folder: the product's own log core and ring.
+//! Measures the real log core and ring on a real folder.
 //!
 //! ```sh
 //! cargo bench --bench log                                   # criterion: a group commit by the number of records in it
@@ -6,7 +6,7 @@
 //! cargo bench --bench log -- read --folder /var/tmp/x
 //! ```
 //!
-//! `fio-profiles/run` calls the latter two, in turn with fio.
+//! `fio-profiles/run` runs the last two commands, alternating with fio.
 
 mod drive;
 
@@ -27,7 +27,7 @@ use drive::{Log, Measured, Plan, WARM_UP_FRAMES, measure};
 struct Args {
     #[command(subcommand)]
     work: Work,
-    /// Passed by cargo; without meaning here.
+    /// Passed by cargo, and ignored.
     #[arg(long, hide = true, global = true)]
     bench: bool,
 }
@@ -36,37 +36,37 @@ struct Args {
 enum Work {
     /// Appends frames of one length as fast as they become durable.
     Append {
-        /// An empty or new folder; left as it is.
+        /// An empty or new folder. It is not cleaned up afterwards.
         #[arg(long)]
         folder: PathBuf,
         /// Bytes of a frame, a multiple of 4096.
         #[arg(long, default_value_t = 4096)]
         frame: usize,
-        /// How long, after a warm-up.
+        /// The duration, excluding the warm-up.
         #[arg(long, default_value_t = 2.0)]
         seconds: f64,
-        /// How many batches wait in the core's queue while a frame is under way: 0 is a lone writer.
+        /// How many batches wait in the core's queue while a frame is in flight. 0 models a single writer.
         #[arg(long, default_value_t = 1)]
         ahead: usize,
-        /// How writes are made durable, if not as suits the device.
+        /// How writes are made durable. The default depends on the device.
         #[arg(long)]
         form: Option<Form>,
         /// Length of a segment, bytes.
         #[arg(long, default_value_t = Options::default().segment_len)]
         segment: u64,
-        /// Append to segments that were written with zeros before, and end before the first is full.
+        /// Append to segments that are already zero-filled, and stop before the first is full.
         #[arg(long)]
         prepared: bool,
-        /// Write snapshots of so many MiB meanwhile, one behind the other.
+        /// Concurrently write snapshots of this many MiB, one after another.
         #[arg(long)]
         snapshot_mib: Option<u64>,
     },
     /// Reads a segment as recovery does, again and again.
     Read {
-        /// An empty or new folder; left as it is.
+        /// An empty or new folder. It is not cleaned up afterwards.
         #[arg(long)]
         folder: PathBuf,
-        /// How long.
+        /// The duration.
         #[arg(long, default_value_t = 2.0)]
         seconds: f64,
     },
@@ -87,8 +87,8 @@ fn main() {
     }
     let work = Args::parse().work;
     let (Work::Append { folder, .. } | Work::Read { folder, .. }) = &work;
-    // Where the server has its log thread: on the core that the disk interrupts, if it is only one. Elsewhere each completion has
-    // to wake another core, and the kernel lets a thread of real-time priority stay where it began.
+    // Like the server's log thread, run on the core that handles the disk's interrupts, if only one does. Otherwise
+    // each completion must wake another core, and the kernel does not migrate a real-time thread.
     let core = core_of_disk(folder);
     spawn_thread("zoo-log", core, move || run(work)).expect("a thread can begin").join().expect("it ends");
 }
@@ -167,7 +167,7 @@ fn read(folder: &Path, time: Duration) {
     println!("{}", serde_json::json!({ "bytes_per_second": rate, "bytes": bytes }));
 }
 
-/// Group commits of so many records each, one at a time, each until it is durable.
+/// Measures group commits of several sizes. Each commit is durable before the next one starts.
 fn criterion() {
     let mut criterion = Criterion::default().configure_from_args();
     let mut group = criterion.benchmark_group("log/group_commit");

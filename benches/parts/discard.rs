@@ -1,10 +1,10 @@
-//! A disk that takes everything and keeps nothing but lengths: what is left of a write is the work of the one who writes.
+//! A disk that discards all data and keeps only lengths, so that a write costs only the writer's own work.
 
 use std::collections::BTreeMap;
 
 use zoo_server::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
 
-/// See the file's page. Completions come with the next `wait`.
+/// See the module documentation. The next `wait` returns the completions.
 #[derive(Default)]
 pub struct Discard {
     files: BTreeMap<String, (FileId, u64)>,

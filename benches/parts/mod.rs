@@ -1,5 +1,5 @@
-//! The product's pure parts put together as the server does, without sockets, disks and clocks: what the benches time, and what
-//! `counts` counts. Each target uses some of it.
+//! The server's pure components, assembled as in the server but without sockets, disks and clocks. The benchmarks time
+//! them, and `counts` counts their work. Each target uses only some of them.
 #![allow(dead_code, unreachable_pub, reason = "each bench target takes the parts that it needs")]
 
 pub mod discard;
@@ -28,7 +28,7 @@ pub fn path(n: usize) -> String {
     format!("/services/app-{:04}/node-{n:010}", n / FAN_OUT)
 }
 
-/// Pseudo-random numbers below `bound`, always the same.
+/// A fixed sequence of pseudo-random numbers below `bound`.
 pub struct Numbers(u64);
 
 impl Numbers {
@@ -44,7 +44,7 @@ impl Numbers {
     }
 }
 
-/// The transactions that create so many znodes of [`DATA_LEN`] bytes and those above them, in order.
+/// Generates, in order, the transactions that create `znodes` znodes of [`DATA_LEN`] bytes and their ancestors.
 pub fn creations(znodes: usize, mut each: impl FnMut(&TxnHeader, &Txn<'_>)) {
     let mut zxid = Zxid::ZERO;
     let mut create = |path: &str, data: &[u8], parent_cversion: usize| {
@@ -69,7 +69,7 @@ pub fn creations(znodes: usize, mut each: impl FnMut(&TxnHeader, &Txn<'_>)) {
     }
 }
 
-/// A tree with so many znodes beside those above them, and the zxid of the last creation.
+/// A tree with `znodes` znodes plus their ancestors, and the zxid of the last creation.
 pub fn tree_of(znodes: usize) -> (Tree, Zxid) {
     let mut tree = Tree::new(tree::Options::default());
     let mut changes = Vec::new();

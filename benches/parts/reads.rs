@@ -1,4 +1,4 @@
-//! What a shard does between two system calls for reads, and for a published change that somebody watches.
+//! A shard's work between two system calls: serving reads, and firing watches for a published change.
 
 use zoo_server::ids::{SessionId, Zxid};
 use zoo_server::pipeline::auth;
@@ -14,10 +14,10 @@ use zoo_server::wire::watch_event::{EventType, put_event_frame};
 
 use super::{Numbers, path, tree_of};
 
-/// What a socket's turn brings at most before the answers go out.
+/// The maximum output that one socket's turn produces before the responses are sent.
 const OUT_LEN: usize = 64 << 10;
 
-/// Requests of one kind for znodes at random, as frames behind each other, and the state to answer them from.
+/// Consecutive request frames of one kind for random znodes, and the state to answer them from.
 pub struct Reads {
     version: Version,
     watches: WatchTable,
@@ -28,7 +28,7 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// `count` different requests, again and again.
+    /// Prepares `count` different requests, which are repeated in a cycle.
     pub fn new(op: OpCode, znodes: usize, count: usize) -> Self {
         let (mut tree, _) = tree_of(znodes);
         let mut numbers = Numbers::new(5);
@@ -41,7 +41,7 @@ impl Reads {
         Self { version: tree.create_version(), watches, options, frames, at: 0, out: Vec::with_capacity(OUT_LEN * 2) }
     }
 
-    /// Decodes the next request, looks up what it asks for and encodes the answer; the bytes of the answer.
+    /// Decodes the next request, looks up the znode and encodes the response. Returns the response's length.
     pub fn answer_one(&mut self) -> usize {
         if self.at == self.frames.len() {
             self.at = 0;
@@ -82,7 +82,7 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// `watchers` clients that watch each of so many paths; recursive ones watch the paths' parents.
+    /// Sets `watchers` watches on each of `paths` paths. Recursive watches are set on the parents.
     pub fn new(kind: WatchKind, paths: usize, watchers: usize) -> Self {
         let mut watches = Self {
             table: WatchTable::new(3),
@@ -98,7 +98,7 @@ impl Watches {
         watches
     }
 
-    /// Leaves the watches of a path.
+    /// Sets the watches of one path.
     pub fn add_at(&mut self, at: usize) {
         let path = &*self.paths[at];
         let path = match self.kind {
@@ -120,7 +120,7 @@ impl Watches {
         &self.paths[at]
     }
 
-    /// Data of this path was set: an event for everyone who hears of it; how many.
+    /// Fires the watches for a setData on this path. Returns the number of events.
     pub fn fire(&mut self, at: usize) -> usize {
         if self.out.len() > OUT_LEN {
             self.out.clear();
@@ -133,7 +133,7 @@ impl Watches {
         heard
     }
 
-    /// The same as a client's life: the event, and the watch again if it was spent.
+    /// Behaves like a real client: fires the event, and sets the watch again if it was one-shot.
     pub fn fire_and_renew(&mut self) {
         let at = self.next();
         assert_eq!(self.fire(at), self.watchers, "someone did not hear");

@@ -1,5 +1,5 @@
-//! A server that stands alone, without sockets and without a disk: what a write costs from the shard's batch to the published
-//! version, the log's frame included.
+//! A standalone server without sockets or a disk. Measures a write from the shard's batch to the published version,
+//! including the log frame.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use super::{DATA_LEN, Numbers, WALL, path, tree_of};
 
 const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1 };
 
-/// See the file's page.
+/// See the module documentation.
 pub struct Writes {
     replica: Replica,
     core: LogCore,
@@ -71,7 +71,7 @@ impl Writes {
         writes
     }
 
-    /// Frames for so many `setData` of znodes at random, as they come from a socket.
+    /// The frames of `count` `setData` requests for random znodes, as read from a socket.
     pub fn requests(&mut self, count: usize) -> Vec<u8> {
         let data = [8; DATA_LEN];
         let mut frames = Vec::new();
@@ -86,7 +86,7 @@ impl Writes {
         frames
     }
 
-    /// Such frames, as one batch of a shard: decoded, prepared, applied, logged, durable, published, answered.
+    /// Processes the frames as one shard batch: decodes, prepares, applies, logs, syncs, publishes and answers them.
     pub fn commit(&mut self, frames: &[u8]) {
         let mut batch = ShardBatch::default();
         let mut rest = frames;
@@ -120,7 +120,7 @@ impl Writes {
         self.step();
     }
 
-    /// Carries out what is to be done until nothing is.
+    /// Performs pending actions until none are left.
     fn step(&mut self) {
         let mut completions = Vec::new();
         loop {

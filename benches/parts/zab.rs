@@ -1,5 +1,5 @@
-//! ZAB with three replicas in one process: a leader and two followers as the state machines that they are, a network that delivers at
-//! once, and disks that are done when they are asked. Packets go over the wire as bytes.
+//! ZAB in one process: the state machines of a leader and two followers. The network and the disks have no latency.
+//! Packets are encoded and decoded.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::{DATA_LEN, WALL, path};
 
 const NOW: Instant = Instant(1_000_000);
 const FRAME_LEN_MAX: usize = 4 << 20;
-/// Where a record has its zxid: behind the session and the client's number.
+/// The position of the zxid in a record: after the session id and the cxid.
 const ZXID_AT: std::ops::Range<usize> = 12..20;
 
 /// A setData of 100 bytes, without its zxid.
@@ -38,21 +38,21 @@ struct Follower {
     link: LinkId,
     from_leader: PacketReader,
     from_follower: PacketReader,
-    /// What is logged, for the disk to report at the end of a turn.
+    /// The last logged zxid, which the disk reports at the end of a turn.
     logged: Zxid,
     committed: Zxid,
     /// Epochs to be reported as saved.
     saved: (Epoch, Epoch),
 }
 
-/// What went over the network.
+/// Network traffic counters.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Traffic {
     pub packets: u64,
     pub bytes: u64,
 }
 
-/// See the file's page.
+/// See the module documentation.
 pub struct Ensemble {
     leader: Leader,
     history: History,
@@ -67,7 +67,7 @@ pub struct Ensemble {
 }
 
 impl Ensemble {
-    /// Elected and synchronised.
+    /// Creates an ensemble whose followers are already synchronized with the leader.
     pub fn new() -> Self {
         let text = "server.1=a:1:2:participant;3\nserver.2=b:1:2:participant;3\nserver.3=c:1:2:participant;3";
         let membership = Arc::new(Membership::parse_text(text).expect("three servers"));
@@ -109,7 +109,7 @@ impl Ensemble {
         ensemble
     }
 
-    /// Proposes so many records as one batch, and carries on until all three have them committed.
+    /// Proposes `count` records as one batch, and runs until all three replicas have committed them.
     pub fn commit(&mut self, count: usize) {
         self.lead_propose(count);
         self.settle();
@@ -152,7 +152,7 @@ impl Ensemble {
         }
     }
 
-    /// What came from the followers, and what the leader does about it. Whether there was anything.
+    /// Lets the leader process its followers' packets. Returns whether there was any work.
     #[inline(never)]
     fn lead_turn(&mut self) -> bool {
         let mut busy = false;
@@ -191,7 +191,7 @@ impl Ensemble {
         }
     }
 
-    /// What came from the leader, what a follower does about it, its disk, what it says. Whether there was anything.
+    /// Lets a follower process the leader's packets, log them and reply. Returns whether there was any work.
     #[inline(never)]
     fn follow_turn(&mut self, at: usize) -> bool {
         let Self { followers, buffer, traffic, .. } = self;
@@ -230,7 +230,7 @@ impl Ensemble {
     }
 }
 
-/// As bytes over a link.
+/// Encodes a packet into a link's buffer.
 fn send(buffer: &mut Vec<u8>, traffic: &mut Traffic, packet: &QuorumPacket, to: &mut PacketReader) {
     buffer.clear();
     packet.encode(buffer);

@@ -46,7 +46,7 @@ fn first_start() {
     interrupt_start("first start", Site::standalone("log").put(&apache), apache.state);
 }
 
-/// Between the old and the new `zoo-1` there is none, which must not be mistaken for a lost folder.
+/// For a moment neither the old nor the new `zoo-1` exists. That must not be mistaken for a lost folder.
 #[test]
 fn second_takeover() {
     let (site, later) = (Site::standalone("data"), Apache::through(8));

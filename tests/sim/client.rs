@@ -1,14 +1,15 @@
-//! A client with a session, and the observer of what it is told.
+//! A simulated client with a session, and the checker of the responses that it receives.
 //!
-//! It behaves as Apache's: requests are numbered on over all of its connections, what was under way on one that is lost has an
-//! unknown outcome and is not sent again, and a new connection begins with setWatches. What it is told is judged at once:
+//! It behaves like Apache's client: xids continue across connections, and a new connection begins with setWatches.
+//! Requests in flight on a lost connection have an unknown outcome and are not resent. The client checks every response
+//! at once:
 //!
-//! - answers come in the order of the requests, and no state is older than one that it has seen;
-//! - a write that is answered is the committed transaction of that number, with that outcome;
-//! - a read shows exactly the committed state of the zxid that its header says, and behind a `sync` one that is not older than
-//!   the newest that anybody had been answered when the `sync` was asked for;
-//! - the event of a change comes before any answer that could show the change, of one-shot and of persistent watches, and a
-//!   persistent one tells of every change.
+//! - responses arrive in request order, and never show an older state than the client has already seen;
+//! - a write's response matches the committed transaction of that request, including its outcome;
+//! - a read shows exactly the committed state at the zxid in its header. After a `sync`, that state includes every
+//!   write that was answered to any client before the `sync` was sent;
+//! - a watch event, one-shot or persistent, arrives before any response that could show its change. A persistent watch
+//!   reports every change.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,13 +33,13 @@ use crate::linear::{Call, What};
 use crate::network::StreamId;
 use crate::random::Random;
 
-/// Znodes whose data is read and set.
+/// The number of znodes whose data is read and set.
 const REGISTERS: u64 = 4;
-/// Names over which clients compete with ephemerals.
+/// The number of paths that clients compete for with ephemerals.
 const LOCKS: u64 = 3;
 
 const DIRECTORIES: [&str; 3] = ["/r", "/e", "/s"];
-/// All changes below it are told to those who watch it for good.
+/// The path of the persistent watch, which reports all changes below it.
 const WATCHED_FOR_GOOD: &str = "/r";
 
 /// `CreateMode` by number.
@@ -50,26 +51,26 @@ const EPHEMERAL_SEQUENTIAL: i32 = 3;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Link {
     None,
-    /// Since when.
+    /// The stream, and the time at which the attempt began.
     Connecting(StreamId, u64),
     Open(StreamId),
 }
 
-/// A request that is under way.
+/// A request in flight.
 struct Pending {
     xid: Xid,
     op: OpCode,
     path: String,
-    /// Whether it leaves a watch.
+    /// Whether the request sets a watch.
     watch: bool,
-    /// Of a `sync`: what must be seen behind it.
+    /// For a `sync`: the minimum zxid that later reads must show.
     barrier: Zxid,
-    /// When it was sent, in the order of all moments.
+    /// When the request was sent, on the logical clock.
     begun: u64,
 }
 
 struct Persistent {
-    /// The next of the model's changes that has to be told.
+    /// The index of the model's next change that the watch must report.
     next: usize,
 }
 
@@ -81,62 +82,62 @@ pub struct Client {
     pub timeout_ms: i32,
     asked_ms: i32,
     last_zxid: Zxid,
-    /// The same as the server said it, which it is told when it is connected to again.
+    /// The last zxid exactly as the server reported it. The client sends it when it reconnects.
     newest_said: Zxid,
     next_xid: i32,
     pending: VecDeque<Pending>,
-    /// Calls under way, by xid; a multi is several.
+    /// Calls in flight, by xid. A multi has several calls.
     calls: BTreeMap<i32, Vec<Call>>,
-    /// Reads must not show less.
+    /// Reads must not show an older zxid.
     floor: Zxid,
-    /// When the newest sync of this connection began, once it is answered: what is read behind it is not older.
+    /// The start time of this connection's last answered sync. Later reads must not show an older state.
     synced_since: Option<u64>,
     data_watches: BTreeMap<String, Zxid>,
     child_watches: BTreeMap<String, Zxid>,
     persistent: Option<Persistent>,
     heard: u64,
     said: u64,
-    /// It does nothing before.
+    /// The client does nothing before this time.
     pub idle_until: u64,
     next_value: u64,
-    /// The versions that it last saw.
+    /// The version that the client last saw of each znode.
     versions: BTreeMap<String, i32>,
     /// Writes that were answered with success.
     pub writes_done: u64,
     pub requests_done: u64,
     pub sessions_lost: u64,
-    /// The ephemerals and directories are made by whoever is first.
+    /// Whether the parent znodes exist. The first client to try creates them.
     has_directories: bool,
-    /// In the last phase it neither closes its session nor sleeps.
+    /// Set in the last phase, in which the client neither closes its session nor sleeps.
     pub is_steady: bool,
     /// Makes no more requests.
     pub is_retired: bool,
-    /// Waits for the answer of its closeSession.
+    /// The client is waiting for the response to its closeSession.
     is_closing: bool,
-    /// Has it, and hears nothing more on this connection.
+    /// The client has received that response, and expects nothing more on this connection.
     is_over: bool,
 }
 
-/// What a client wants of the world.
+/// An action that a client asks the simulator to perform.
 pub enum Wish {
     Connect,
     Send(Vec<u8>),
     HangUp,
 }
 
-/// What a client may look at.
+/// The part of the simulation that a client can access.
 pub struct Sight<'a> {
     pub now: u64,
-    /// Counts all moments that matter for who was before whom.
+    /// The logical clock, which orders the starts and ends of all calls.
     pub moment: u64,
     pub random: &'a mut Random,
     pub ledger: &'a mut Ledger,
     pub history: &'a mut Vec<Call>,
     pub pipelined: usize,
     pub is_alone: bool,
-    /// How many servers there are to be members, if clients reconfigure.
+    /// The number of servers that can become members, if clients reconfigure.
     pub reconfigures: Option<u64>,
-    /// Whether they also name all members anew.
+    /// Whether reconfigurations may also replace the whole member list.
     pub replaces_members: bool,
     pub trace: bool,
 }
@@ -192,7 +193,7 @@ impl Client {
         1000 * if self.timeout_ms > 0 { self.timeout_ms } else { self.asked_ms } as u64
     }
 
-    /// It may do something.
+    /// Gives the client a chance to act.
     pub fn turn(&mut self, sight: &mut Sight<'_>) -> Vec<Wish> {
         let now = sight.now;
         if now < self.idle_until {
@@ -214,7 +215,7 @@ impl Client {
         if !self.is_steady && !self.is_retired {
             match sight.random.below(400) {
                 0 => return vec![Wish::HangUp],
-                // Long enough to lose the session, at times.
+                // Sometimes long enough for the session to expire.
                 1 => {
                     self.idle_until = now + sight.random.below(2 * self.timeout());
                     return Vec::new();
@@ -232,7 +233,7 @@ impl Client {
         wishes
     }
 
-    /// A connection is about to be made: the handshake.
+    /// Returns the handshake for a new connection.
     pub fn connecting(&mut self, stream: StreamId, now: u64) -> Vec<u8> {
         self.link = Link::Connecting(stream, now);
         self.heard = now;
@@ -250,7 +251,7 @@ impl Client {
         frame
     }
 
-    /// The connection is gone. What was under way has an unknown outcome.
+    /// Handles a lost connection. Requests in flight have an unknown outcome.
     pub fn lost(&mut self, history: &mut Vec<Call>) {
         self.link = Link::None;
         self.is_over = false;
@@ -258,7 +259,7 @@ impl Client {
         history.extend(std::mem::take(&mut self.calls).into_values().flatten());
         self.synced_since = None;
         if std::mem::take(&mut self.is_closing) {
-            // Whether the session is closed is not known: it is left to itself.
+            // The client cannot know whether the session was closed, so it abandons the session.
             self.forget_session();
         }
     }
@@ -336,7 +337,7 @@ impl Client {
 
     fn make_request(&mut self, sight: &mut Sight<'_>) -> Vec<u8> {
         if !self.has_directories {
-            // Made one after the other, until all of them are seen to be there.
+            // Creates the directories one by one, until the client has seen that all exist.
             let path = DIRECTORIES[sight.random.index(DIRECTORIES.len())];
             if sight.random.one_in(3) {
                 self.has_directories =
@@ -425,7 +426,7 @@ impl Client {
         self.write(sight, OpCode::RECONFIG, "", &[], |out| request.encode(out))
     }
 
-    /// Some servers are all members from now on, each with a vote or without.
+    /// Replaces the member list with random servers, each a participant or an observer.
     fn replace_members(&mut self, sight: &mut Sight<'_>, servers: u64) -> Vec<u8> {
         let mut lines = Vec::new();
         for server in 0..servers {
@@ -457,13 +458,13 @@ impl Client {
         })
     }
 
-    /// Two registers at once, if a third is what it was.
+    /// Sets two registers atomically if a third one is unchanged.
     fn multi(&mut self, sight: &mut Sight<'_>) -> Vec<u8> {
         let (first, second) = (self.take_value(sight.random), self.take_value(sight.random));
         let [one, two, three] = [(); 3].map(|()| format!("/r/{}", sight.random.below(REGISTERS)));
         let version = self.versions.get(&three).copied().unwrap_or(-1);
         let set = |data: &[u8]| What::Set { value: value_of(data), version: None };
-        // Of the same znode set twice, only the second value can be read, but both count.
+        // If the same znode is set twice, only the second value can be read, but both writes count.
         let calls = [(&*one, set(&first)), (&*two, set(&second))];
         self.write(sight, OpCode::MULTI, "", &calls, |out| {
             let ops = [
@@ -485,7 +486,7 @@ impl Client {
         })
     }
 
-    /// Bytes of the server: whole frames.
+    /// Handles bytes from the server, which are always whole frames.
     pub fn received(&mut self, bytes: &[u8], sight: &mut Sight<'_>) -> Result<Vec<Wish>, String> {
         let mut wishes = Vec::new();
         let mut reader = Reader::new(bytes);
@@ -530,7 +531,7 @@ impl Client {
         if !is_back || !has_watches {
             return Ok(None);
         }
-        // Which of the watched znodes were there is what the client knew then.
+        // Classify the watched znodes by whether they existed when the client last saw them.
         let model = &sight.ledger.model;
         let (there, missing): (Vec<&String>, Vec<&String>) = self
             .data_watches
@@ -560,7 +561,7 @@ impl Client {
         let mut header = ReplyHeader::decode(&mut reader).map_err(|error| error.to_string())?;
         self.newest_said = self.newest_said.max(header.zxid);
         if header.zxid.0 > 0 && header.zxid.counter() == 0 {
-            // The start of an epoch, which is the state of the last transaction before it.
+            // The start of an epoch has the state of the last transaction before it.
             header.zxid = sight.ledger.last_before(header.zxid);
         }
         if header.xid == Xid::NOTIFICATION {
@@ -583,7 +584,7 @@ impl Client {
             );
         }
         if header.err == ErrorCode::SESSION_EXPIRED || header.err == ErrorCode::SESSION_MOVED {
-            // Said in passing by a server that is about to close the connection.
+            // A server may send these errors just before it closes the connection.
             sight.ledger.refused(self.session, header.xid.0)?;
             self.calls.remove(&header.xid.0);
             return Ok(());
@@ -607,7 +608,8 @@ impl Client {
         Ok(())
     }
 
-    /// An answer shows that the server is at `zxid`: never before what was seen, and never before the event of a change.
+    /// Checks a response that shows `zxid`. The zxid must not go backwards, and watch events up to it must have
+    /// arrived.
     fn saw(&mut self, pending: &Pending, zxid: Zxid, ledger: &Ledger) -> Result<(), String> {
         if zxid > ledger.last() {
             return Err(format!("{} shows {zxid}, {} is committed", pending.op, ledger.last()));
@@ -619,7 +621,7 @@ impl Client {
         let is_reconnect = pending.op == OpCode::SET_WATCHES2;
         for (path, seen) in &mut self.data_watches {
             if is_reconnect && ledger.model.at(path, *seen).is_none() && ledger.model.at(path, zxid).is_none() {
-                // Made and unmade meanwhile: nobody is told of that.
+                // A znode that was created and deleted during the disconnect triggers no event.
                 *seen = zxid;
             }
             if let Some(change) = ledger.model.next_data_change(path, *seen).filter(|change| *change <= zxid) {
@@ -679,7 +681,7 @@ impl Client {
                 return Err(format!("an event of {} at {path}, which changed with {change}", header.zxid));
             }
         }
-        // One for the data watch and one for the child watch of a znode that is gone, to a client that comes back.
+        // After a reconnect, a deleted znode triggers two events: for the data watch and for the child watch.
         is_expected |= self.pending.front().is_some_and(|pending| pending.op == OpCode::SET_WATCHES2);
         if is_expected || self.pending.iter().any(|pending| pending.watch && pending.path == path) {
             return Ok(());

@@ -12,7 +12,7 @@ pub struct Clock {
 
 impl Clock {
     pub fn instant(&self, now: u64) -> Instant {
-        // Never near zero: a clock that has run since the machine was started.
+        // Never near zero, like a clock that has run since boot.
         Instant((1_000_000_000 + now as i64 + now as i64 * self.rate_ppm / 1_000_000) as u64)
     }
 

@@ -1,8 +1,9 @@
-//! Reconfigurations that are cut at every step, and what their servers start with: an ensemble that grows from a few members, and
-//! configuration files that outlived their data.
+//! Interrupts reconfigurations at every step. Also defines the initial configurations: an ensemble that grows from a
+//! few members, and configuration files that outlived their data.
 //!
-//! A server that starts knows nothing of its ensemble but its files (see [`crate::files`]). In runs that
-//! [`Plan::cuts_reconfigurations`] processes often end while a configuration is proposed, saved, acknowledged, committed or activated.
+//! A starting server knows its ensemble only from its files (see [`crate::files`]). In runs with
+//! [`Plan::cuts_reconfigurations`], processes often crash while a configuration is proposed, saved, acknowledged,
+//! committed or activated.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub fn first_membership(plan: &Plan) -> Membership {
     membership(plan, 0..plan.founders, plan.old_files)
 }
 
-/// What the operator has written for a server: one that is to join names the members that it joins, and itself.
+/// The configuration that the operator wrote for a server. A joining server lists the existing members and itself.
 pub fn own_membership(plan: &Plan, server: usize) -> Membership {
     if server < plan.founders {
         first_membership(plan)
@@ -48,7 +49,7 @@ pub fn old_version(random: &mut Random) -> Zxid {
 }
 
 impl World {
-    /// What a server goes by if it starts now.
+    /// The configurations that a server would use if it started now.
     pub fn files(&self, server: usize) -> Configurations {
         match &self.servers[server].configurations {
             None => (Arc::new(own_membership(&self.plan, server)), None),
@@ -59,7 +60,8 @@ impl World {
         }
     }
 
-    /// A server goes by other configurations from now on. In some of the cases it, others or all end within their next steps.
+    /// Called when a server's configurations change. Sometimes crashes that server, others or all within their next
+    /// steps.
     pub fn may_cut_reconfiguration(&mut self, server: usize) {
         let is_spared = self.plan.grows_from_one && self.servers[server].standing() != Some(Standing::Leading);
         if !self.plan.cuts_reconfigurations || !self.is_faulty || is_spared || !self.cuts.one_in(3) {
@@ -76,8 +78,8 @@ impl World {
         self.trace(|| format!("fault: {crash:?} in the reconfiguration of {server}, of all: {strikes_all}"));
     }
 
-    /// Chooses servers that have to make progress without the others: as few as possible, but enough for the committed configuration and
-    /// for whatever their files contain.
+    /// Chooses the servers that must make progress without the others. The set is minimal, but has a quorum of the
+    /// committed configuration and of every configuration in its servers' files.
     pub fn sufficient_servers(&self) -> Vec<usize> {
         let mut random = Random::new(self.plan.seed ^ 0x5aff);
         let mut servers: Vec<usize> = (0..self.servers.len()).collect();
@@ -93,7 +95,7 @@ impl World {
         servers
     }
 
-    /// Whether these servers need no others.
+    /// Whether these servers can make progress without the others.
     pub fn is_enough(&self, servers: &[usize]) -> bool {
         let is_quorum = |membership: &Membership| Ledger::is_quorum(membership, servers.iter().copied());
         is_quorum(self.ledger.configuration())
@@ -103,7 +105,7 @@ impl World {
             })
     }
 
-    /// Whether all these servers have completed what was proposed, or have given it up.
+    /// Whether all these servers have committed or discarded the proposed configuration.
     pub fn has_settled(&self, servers: &[usize]) -> bool {
         servers.iter().all(|server| {
             let (committed, next) = self.files(*server);

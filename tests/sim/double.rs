@@ -1,11 +1,13 @@
-//! Another handle of a client's session: a process that was given its id and password, as kazoo's `client_id` and Apache's
-//! `ZooKeeper(…, sessionId, sessionPasswd)` do, or the same client over a connection that it gave up and the server did not.
+//! A double is a second handle of a client's session. It models a process that was given the session's id and password,
+//! as with kazoo's `client_id` and Apache's `ZooKeeper(…, sessionId, sessionPasswd)`. It also models a connection that
+//! the client has abandoned but the server still holds open.
 //!
-//! It connects to any server, the client's own included, and takes the session from the client, which comes back and takes it again. From
-//! then on it pings and reads for as long as it is answered, falls silent at times, and ends the session at others: mostly right when the
-//! client has taken the session back, on whatever server that is, and then the client has nothing to ask for a while. It may ask for so short
-//! a timeout that the session expires before the server that it has left closes its connection. Whether any of its answers comes too late is
-//! judged by [`crate::handles`].
+//! The double connects to any server, including the client's, and takes over the session. The client then reconnects
+//! and takes the session back. The double pings and reads as long as it gets responses. Sometimes it goes silent, and
+//! sometimes it closes the session. It usually closes the session right after the client has taken it back on any
+//! server, and the client then stays idle for a while. The double may request a timeout so short that the session
+//! expires before its previous server closes the connection. [`crate::handles`] checks that no response is sent too
+//! late.
 
 use std::collections::VecDeque;
 
@@ -22,21 +24,21 @@ use crate::network::{End, StreamId};
 use crate::random::Random;
 use crate::world::{Due, World};
 
-/// Its requests have numbers that its client does not reach.
+/// A double's xids start here, above any xid that its client reaches.
 pub const FIRST_XID: i32 = 1 << 30;
-/// Requests that are under way at most.
+/// The maximum number of requests in flight.
 const PIPELINED: usize = 3;
 
 pub struct Double {
     link: Link,
-    /// Whose session it takes.
+    /// The client whose session the double takes over.
     client: usize,
     session: SessionId,
     timeout_ms: i32,
     next_xid: i32,
     pending: VecDeque<(Xid, OpCode)>,
     silent_until: u64,
-    /// Of its own: what it does must not change what others draw.
+    /// A separate generator, so that the double does not change the other random draws.
     random: Random,
     /// Makes no more connections.
     pub is_retired: bool,
@@ -64,7 +66,7 @@ impl Double {
         }
     }
 
-    /// What it asks next: it mostly reads and pings.
+    /// Chooses the next request, usually a read or a ping.
     fn choose(&mut self) -> OpCode {
         match self.random.below(200) {
             0 => OpCode::CLOSE_SESSION,
@@ -85,7 +87,7 @@ impl Double {
         frame
     }
 
-    /// A frame of the server. Whether the connection is of use still.
+    /// Handles a frame from the server. Returns whether the connection is still usable.
     fn received(&mut self, frame: &[u8], is_live: impl Fn(SessionId) -> bool) -> Result<bool, String> {
         let mut reader = Reader::new(frame);
         if let Link::Connecting(stream, _) = self.link {
@@ -117,7 +119,7 @@ impl World {
             Link::Connecting(_, since) if now > since + 1_000_000 => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(400) => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(200) => {
-                // Long enough to lose the session, at times.
+                // Sometimes long enough for the session to expire.
                 own.silent_until = now + own.random.below(2000 * own.timeout_ms as u64);
             }
             Link::Open(stream) if self.is_taken_back(double) && self.doubles[double].random.one_in(3) => {
@@ -137,7 +139,7 @@ impl World {
         self.at(delay, Due::Double { double });
     }
 
-    /// Whether the client has its session again, while this connection of it is still open.
+    /// Whether the client has taken its session back while the double's connection is still open.
     fn is_taken_back(&self, double: usize) -> bool {
         let own = &self.doubles[double];
         let client = &self.clients[own.client];
@@ -151,7 +153,7 @@ impl World {
         }
     }
 
-    /// Its connection is over.
+    /// Handles the loss of a double's connection.
     pub fn double_lost(&mut self, double: usize, stream: StreamId) {
         let own = &mut self.doubles[double];
         if own.stream() == Some(stream) {
@@ -197,7 +199,7 @@ impl World {
         self.send(stream, 0, handshake);
     }
 
-    /// Whole frames come from the server.
+    /// Handles whole frames from the server.
     pub fn double_hears(&mut self, double: usize, stream: StreamId, bytes: &[u8]) {
         self.note(double as u64, crate::random::fingerprint(bytes));
         let mut reader = Reader::new(bytes);

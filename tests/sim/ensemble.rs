@@ -1,4 +1,4 @@
-//! What servers have to do with each other: votes, dials, and the links between a leader and its learners.
+//! Communication between servers: votes, connection attempts, and the links between a leader and its learners.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use crate::plan::{Plan, Sabotage};
 use crate::random::Random;
 use crate::world::{Due, World};
 
-/// Where all connections come from.
+/// The source address of all connections.
 const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 /// `initLimit` and `syncLimit`.
 const INIT_LIMIT: u32 = 10;
 const SYNC_LIMIT: u32 = 5;
 
-/// How a server takes part.
+/// A server's ensemble options.
 pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
     EnsembleOptions {
         my_id: server_id(server),
@@ -54,7 +54,7 @@ pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
     }
 }
 
-/// So few that a learner which was away needs a whole state at times.
+/// Keeps the history so short that a returning learner sometimes needs a snapshot.
 pub fn history_options(plan: &Plan) -> HistoryOptions {
     HistoryOptions { bytes_max: 1 << 20, count_max: plan.history_max, count_min: 1, piece_bytes: plan.piece_bytes }
 }
@@ -64,7 +64,7 @@ const fn index_of(server: ServerId) -> usize {
 }
 
 impl World {
-    /// A server tells its vote.
+    /// Sends a server's vote.
     pub fn notify(&mut self, from: usize, to: ServerId, bytes: Arc<[u8]>) {
         let to = index_of(to);
         let slot = self.network.votes.entry((from, to)).or_default();
@@ -98,7 +98,7 @@ impl World {
         self.tell_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
     }
 
-    /// A server has been started: the others connect to it anew, and send their last votes again.
+    /// After a server starts, the others reconnect to it and resend their last votes.
     pub fn votes_again(&mut self, server: usize) {
         let pairs: Vec<(usize, usize)> = self.network.votes.keys().copied().filter(|(_, to)| *to == server).collect();
         for (from, to) in pairs {
@@ -113,7 +113,7 @@ impl World {
         }
     }
 
-    /// A server wants to reach its leader.
+    /// Starts a server's attempt to connect to its leader.
     pub fn begin_dial(&mut self, server: usize, dial: DialId, target: ServerId) {
         let life = self.servers[server].life;
         if let Some(process) = self.process(server) {
@@ -131,7 +131,7 @@ impl World {
         let leader = index_of(target);
         let is_open = self.servers[leader].process.as_ref().is_some_and(|process| process.is_listening);
         if !is_open || !self.network.can_connect(server, leader) {
-            // As Apache's learners: so long as `initLimit` allows for.
+            // Retry for as long as `initLimit` allows, like Apache's learners.
             let attempts = INIT_LIMIT * self.plan.tick_ms / 100;
             if attempt < attempts {
                 return self.at(100_000, Due::Dial { server, life, dial, target, attempt: attempt + 1 });
@@ -172,7 +172,8 @@ impl World {
         }
     }
 
-    /// A part of a leader's log is to go to a learner: it is read when the connection takes it, while the log goes on.
+    /// Schedules sending a part of the leader's log to a learner. The part is read when the connection is ready, while
+    /// the log keeps growing.
     pub fn log_to_link(&mut self, server: usize, link: LinkId, after: Zxid, through: Zxid) {
         let life = self.servers[server].life;
         let Some(process) = self.process(server) else { return };
@@ -211,10 +212,10 @@ impl World {
         }
     }
 
-    /// What was sent to a learner leaves when its connection takes it.
+    /// Schedules the notification that the data queued for a learner has been sent.
     pub fn tell_when_sent(&mut self, server: usize, link: LinkId) {
         let life = self.servers[server].life;
-        // Nothing leaves before the log that is to go first.
+        // Queued data waits until the pending part of the log has been sent.
         if self.process(server).is_some_and(|process| !process.reading.contains(&link)) {
             let delay = self.random.below(self.plan.link_lag + 1);
             self.at(delay, Due::Sent { server, life, link });
@@ -227,7 +228,7 @@ impl World {
         }
     }
 
-    /// For the observer: what the state is made of that goes to a learner.
+    /// Tells the ledger which records make up the snapshot that is sent to a learner.
     pub fn lineage_to_link(&mut self, server: usize, link: LinkId) {
         let stream = self.process(server).and_then(|process| process.links.get(&link).copied());
         let stream = stream.and_then(|stream| self.network.streams.get(&stream));
@@ -236,7 +237,7 @@ impl World {
         }
     }
 
-    /// A whole state as a learner reads it.
+    /// A snapshot in the format that a learner reads.
     pub fn snapshot_stream(
         &self,
         version: &Version,
@@ -269,7 +270,8 @@ impl World {
         }
     }
 
-    /// Somebody who can reach the quorum port calls itself a member that has promised a later epoch, often the last one.
+    /// A stranger connects to the quorum port and poses as a member that has promised a later epoch, often the highest
+    /// possible.
     fn stranger_calls(&mut self, leader: usize) {
         let mut random = Random::new(self.plan.seed ^ self.now);
         let member = server_id((leader + 1 + random.index(self.servers.len() - 1)) % self.servers.len());

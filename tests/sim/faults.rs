@@ -1,7 +1,8 @@
-//! What strikes the servers, and how it ends.
+//! Injects faults into the servers, and heals them.
 //!
-//! The model has two limits. A disk rots only while the others hold everything that was ever committed. And fewer than a quorum lose their
-//! disks until those servers have their history again; each stays down until no leader waits for its answer.
+//! The fault model has two limits. A disk is corrupted only while the other servers hold every committed transaction.
+//! And fewer than a quorum of servers lose their disks until those servers have recovered their history. Each of them
+//! stays down until no leader waits for its answer.
 
 use zoo_server::storage::is_beside_snapshots;
 use zoo_server::storage::sim_disk::SimDisk;
@@ -14,7 +15,7 @@ use crate::server::Crash;
 use crate::world::{Due, Mend, World};
 
 impl World {
-    /// The next fault strikes.
+    /// Injects the next fault.
     pub fn strike(&mut self) {
         if !self.is_faulty {
             return;
@@ -91,7 +92,7 @@ impl World {
                 self.at(long, Due::Mend(Mend::EmptyDisk { server: victim }));
             }
             Fault::Rot if self.plan.is_ensemble() => {
-                // Its machine stays off for so long that the others go on without it.
+                // The machine stays off long enough for the others to continue without it.
                 self.servers[victim].is_kept_down = true;
                 self.crash(victim, Crash::PowerCut);
                 let long = self.random.between(1_000_000, 4_000_000);
@@ -132,7 +133,7 @@ impl World {
         }
     }
 
-    /// A server that has refused its leader waits for the operator, who finds out whether it was right to.
+    /// If a server has refused its leader, checks that the refusal was justified and has the operator discard its data.
     pub fn ask_operator(&mut self, server: usize) {
         let has_refused = self.servers[server].process.as_ref().is_some_and(|process| process.replica.has_refused());
         if !has_refused || std::mem::replace(&mut self.servers[server].is_refusing, true) {
@@ -156,13 +157,13 @@ impl World {
         }
     }
 
-    /// A machine loses its power and is off for so long, whatever is healed meanwhile.
+    /// Cuts a machine's power for `long` microseconds, even if faults are healed meanwhile.
     fn away(&mut self, server: usize, long: u64) {
         self.servers[server].back_at = self.now + long;
         self.crash(server, Crash::PowerCut);
     }
 
-    /// A disk is lost, if all voters had a history, and fewer than a quorum have lost it since.
+    /// Wipes a disk, provided that all voters once had a history and fewer than a quorum have lost it since.
     fn lose_disk(&mut self, wipe: &Wipe) {
         let voters = &self.servers[..self.plan.participants];
         let wiped = 1 + voters.iter().filter(|server| server.is_in_doubt).count();
@@ -180,7 +181,7 @@ impl World {
         }
     }
 
-    /// A backup is made of a server's log.
+    /// Makes a backup of a server's log.
     fn copy_log(&mut self, server: usize) {
         let (truth, own) = (&self.ledger.truths[server], &mut self.servers[server]);
         if own.is_serving() && truth.truncating.is_none() && truth.installing.is_none() {
@@ -190,8 +191,8 @@ impl World {
         }
     }
 
-    /// The log of a server that is down is replaced by its backup, if it has one that is older than its newest snapshot. Then the server
-    /// starts with that snapshot, and is in doubt.
+    /// Replaces the log of a stopped server with its backup, if the backup is older than the newest snapshot. The
+    /// server then starts from that snapshot, with its history in doubt.
     fn restore_log(&mut self, server: usize) -> bool {
         let own = &mut self.servers[server];
         let Some((last, mut files)) = own.log_copy.take() else { return false };
@@ -208,7 +209,7 @@ impl World {
         true
     }
 
-    /// Whether a server has a history that counts.
+    /// Records whether a server has served, and whether its history is in doubt.
     pub fn note_history(&mut self, server: usize) {
         let own = &mut self.servers[server];
         own.has_served |= own.is_serving();
@@ -217,14 +218,14 @@ impl World {
         }
     }
 
-    /// Whether a server has a history with which it votes, or will when it starts.
+    /// Whether a server has a history that lets it vote, now or after its next start.
     pub fn has_history(&self, server: usize) -> bool {
         let own = &self.servers[server];
-        // What has rotted may be noticed at the next start.
+        // The next start may detect the corruption.
         own.has_served && !own.is_in_doubt && !own.is_rotten
     }
 
-    /// A server comes back with an empty disk.
+    /// Replaces a server's disk with an empty one.
     pub fn wipe(&mut self, server: usize) {
         (self.servers[server].is_in_doubt, self.servers[server].log_copy) = (true, None);
         self.servers[server].device = SimDisk::new(self.random.next());
@@ -232,7 +233,7 @@ impl World {
         self.figures.wiped += 1;
     }
 
-    /// Whether all that was ever committed, and all that this server's log holds, is on the disks of a quorum of others.
+    /// Whether a quorum of other servers has on disk every committed transaction and every record in this server's log.
     fn is_dispensable(&self, server: usize) -> bool {
         let Some(own) = self.ledger.truths.get(server) else { return false };
         let newest = own.last().max(self.ledger.last());
@@ -248,7 +249,7 @@ impl World {
             && (!is_voter || Ledger::is_quorum(configuration, holders))
     }
 
-    /// Whether all servers go by one configuration, and none is proposed.
+    /// Whether all servers use the same configuration, and no other is proposed.
     pub fn is_agreed(&self) -> bool {
         let holds = |server| {
             let (committed, next) = self.files(server);
@@ -257,7 +258,7 @@ impl World {
         !self.plan.reconfigures || (0..self.servers.len()).all(holds)
     }
 
-    /// Some bits of a file change while the server is down.
+    /// Flips some bits in a file while the server is down.
     fn rot(&mut self, server: usize) {
         if self.servers[server].is_rotten || !self.is_dispensable(server) {
             return;
@@ -271,7 +272,7 @@ impl World {
         let name = &names[self.random.index(names.len())];
         let (at, bit) = (self.random.next(), self.random.below(8));
         device.damage(name, |bytes| {
-            // Where there is something, rather than in the zeros behind it.
+            // Corrupt the data rather than the trailing zeros.
             let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
             bytes[(at % used as u64) as usize] ^= 1 << bit;
         });
@@ -279,8 +280,8 @@ impl World {
         self.servers[server].is_rotten = true;
     }
 
-    /// No fault strikes any more, and those that have are over, for these servers, but that the disks of some are full and stay so;
-    /// the others stay down.
+    /// Stops injecting faults and heals these servers, except that the disks in `full` stay full. The other servers
+    /// stay down.
     pub fn heal(&mut self, servers: &[usize], full: &[usize]) {
         self.is_faulty = false;
         self.network.blocked.clear();

@@ -1,5 +1,6 @@
-//! The files in which a server keeps the ensemble's configurations, as `src/config/dynamic.rs` writes them: what is proposed first, then
-//! what holds, then the proposed one goes. A process can end between any two of these, and a folder can refuse every write for a while.
+//! A server's configuration files, written in the same order as in `src/config/dynamic.rs`: write the proposed
+//! configuration, write the committed one, remove the proposed one. A process can crash between any two steps, and a
+//! folder can reject all writes for a while.
 
 use std::sync::Arc;
 
@@ -16,19 +17,20 @@ use crate::world::World;
 /// How long a folder rejects writes, or accepts them.
 const REFUSING: u64 = 2_000_000;
 
-/// What the files hold: the configuration that holds, and a newer one that is proposed.
+/// The content of the files: the committed configuration, and a newer proposed one.
 pub type Configurations = (Arc<Membership>, Option<Arc<Membership>>);
 
 impl World {
-    /// Whether the files of a server cannot be written at present. Drawn apart, so that seeds that found something before are what they
-    /// were in all else.
+    /// Whether a server's files are unwritable at present. Uses a separate generator, so that kept seeds are otherwise
+    /// unchanged.
     fn refuses_files(&self, server: usize) -> bool {
         let window = self.now / REFUSING;
         let mut random = Random::new(self.plan.seed ^ 0xf17e5 ^ (server as u64) << 32 ^ window << 40);
         self.is_faulty && self.plan.files_refuse.is_some_and(|one_in| random.one_in(one_in))
     }
 
-    /// The log thread saves configurations, before what it was given behind them. False if the process ended meanwhile.
+    /// Saves configurations on the log thread, before any later command. Returns false if the process crashed
+    /// meanwhile.
     pub fn save_configurations(&mut self, server: usize, (committed, last_seen): Configurations) -> bool {
         if self.refuses_files(server) {
             self.trace(|| format!("server {server} cannot save the configuration {:x}", committed.version));
@@ -58,17 +60,18 @@ impl World {
         true
     }
 
-    /// A client has heard that its reconfiguration is done: the members that it made can start without those before.
+    /// Called when a client sees its reconfiguration succeed. Checks that the new members could start without the old
+    /// ones.
     pub fn check_saved(&mut self, version: i64) {
         let Some(membership) = self.ledger.configuration_of(version) else { return };
         let has_saved = |server: &usize| {
             let own = &self.servers[*server];
             let is_saved = own.configurations.as_ref().is_some_and(|(held, _)| held.version >= version);
-            // One that fails right behind the commit has gone, as one that follows the next leader has.
+            // A server that crashed right after the commit is excused, like one that follows the next leader.
             is_saved || own.process.is_none() || own.life > 1 && self.now < own.down_since + 5_000_000
         };
         let servers: Vec<usize> = (0..self.servers.len()).filter(has_saved).collect();
-        // A member whose leader was removed with this has nobody to ask what the others have saved.
+        // If the reconfiguration removed the leader, a member cannot learn what the others have saved.
         let leader = self.leaders.get(&Zxid(version).epoch());
         let stays = leader.is_some_and(|(leader, _)| membership.is_participant(server_id(*leader)));
         if stays && !Ledger::is_quorum(membership, servers.iter().copied()) {

@@ -1,9 +1,11 @@
-//! The observer of sessions' connections. A client that is answered believes that it has its session, and its locks with it. So
+//! Checks the connections of sessions. A client that gets a response assumes that it still holds its session and its
+//! locks. So:
 //!
-//! - after the end of a session is applied on a quorum, none of its connections gets a successful answer for longer than two ticks;
-//! - of two connections of one session, one gets no successful answer any more soon after both are open;
-//! - a member that applies the end of a session closes all connections that the session has or had there, half a tick later at most. Their
-//!   clients may have nothing to ask, and believe that they hold their locks until they are told.
+//! - two ticks after a quorum has applied the end of a session, none of its connections gets a successful response any
+//!   more;
+//! - if a session has two open connections, one of them soon stops getting successful responses;
+//! - within half a tick of applying the end of a session, a member closes all current and former connections of that
+//!   session. Otherwise an idle client would keep assuming that it holds its locks.
 //!
 //! The time at which the server sends the answer counts. The bounds also hold for a server that was suspended, that lags,
 //! or that is cut off together with its leader.
@@ -20,19 +22,19 @@ use crate::network::StreamId;
 use crate::shard::Said;
 use crate::world::World;
 
-/// Ticks for which a session's connections may be answered after it is over, or has another one.
+/// For how many ticks a connection may still get responses after its session has ended or moved.
 const GRACE_TICKS: u64 = 2;
 
 /// How a session ended.
 #[derive(Default)]
 struct End {
-    /// When each server applied it.
+    /// When each server applied the end of the session.
     applied: BTreeMap<usize, u64>,
-    /// When a quorum had.
+    /// When a quorum had applied it.
     decided: Option<u64>,
 }
 
-/// A connection that was answered.
+/// A connection that has received a response.
 #[derive(Clone, Copy)]
 struct Answered {
     server: usize,
@@ -40,18 +42,18 @@ struct Answered {
     last: u64,
 }
 
-/// See the file's page.
+/// See the module documentation.
 #[derive(Default)]
 pub struct Handles {
     ends: BTreeMap<SessionId, End>,
     by_zxid: BTreeMap<Zxid, SessionId>,
-    /// Through where each server has applied what was committed.
+    /// The last committed zxid that each server has applied.
     applied: BTreeMap<usize, Zxid>,
     answered: BTreeMap<SessionId, BTreeMap<StreamId, Answered>>,
 }
 
 impl Handles {
-    /// This transaction ends a session.
+    /// Records that this transaction ends a session.
     pub fn ended(&mut self, session: SessionId, zxid: Zxid) {
         if let std::collections::btree_map::Entry::Vacant(vacant) = self.ends.entry(session) {
             vacant.insert(End::default());
@@ -59,11 +61,11 @@ impl Handles {
         }
     }
 
-    /// A server shows a state that holds everything through `zxid`.
+    /// Records that a server has applied everything through `zxid`.
     pub fn applied(&mut self, server: usize, zxid: Zxid, now: u64, is_quorum: impl Fn(&[usize]) -> bool) {
         let from = self.applied.get(&server).copied().unwrap_or(Zxid::ZERO);
         if from >= zxid {
-            // It was started again, and is behind what it had.
+            // The server has restarted, and has not yet caught up with its earlier state.
             return;
         }
         self.applied.insert(server, zxid);
@@ -77,7 +79,7 @@ impl Handles {
         }
     }
 
-    /// A connection of the session is open on a server, which has taken all that it was told.
+    /// Checks an open connection of the session, on a server that has processed all its pending messages.
     fn open(&self, session: SessionId, stream: StreamId, server: usize, now: u64, tick: u64) -> Result<(), String> {
         match self.ends.get(&session).and_then(|end| end.applied.get(&server)) {
             Some(applied) if now > applied + tick / 2 => Err(format!(
@@ -88,7 +90,7 @@ impl Handles {
         }
     }
 
-    /// A connection of the session gets a successful answer.
+    /// Checks a successful response on a connection of the session.
     fn answered(&mut self, session: SessionId, stream: StreamId, now: Answered, tick: u64) -> Result<(), String> {
         let Answered { server, last: at, .. } = now;
         if let Some(end) = self.ends.get(&session) {
@@ -118,7 +120,7 @@ impl Handles {
     }
 }
 
-/// Whether a client that is sent this may believe that it has its session.
+/// Whether this output lets a client assume that it still holds its session.
 fn has_success(said: &Said) -> bool {
     let mut reader = Reader::new(&said.bytes);
     while let Ok(Some(frame)) = reader.buffer() {
@@ -137,10 +139,10 @@ fn has_success(said: &Said) -> bool {
 }
 
 impl World {
-    /// The connections that a shard has at the end of a turn.
+    /// Checks the connections that a shard has open at the end of a turn.
     pub fn judge_open(&mut self, server: usize, shard: usize) {
         let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
-        // After a pause it may hear of the end later than of its clients.
+        // After a pause, a shard may handle its clients before it learns that a session has ended.
         let Some(process) = self.process(server).filter(|process| process.shard_inboxes[shard].is_empty()) else {
             return;
         };
@@ -151,7 +153,7 @@ impl World {
         self.check(verdict);
     }
 
-    /// A shard sends this to a client.
+    /// Checks the output that a shard sends to a client.
     pub fn judge_answer(&mut self, server: usize, said: &Said) {
         if said.session == SessionId::NONE || !has_success(said) {
             return;

@@ -1,7 +1,7 @@
-//! Seeds that have found a fault. Every run starts with them.
+//! Seeds that have found a bug. Every test run starts with them.
 //!
 //! A seed keeps its plan: servers, clients and kinds of faults. Its order of events changes whenever the servers send
-//! other messages. So a kept seed does not replace a test of the fault itself.
+//! different messages. So a kept seed does not replace a regression test for the bug.
 
 /// These seeds are older than second handles, restored logs, growth from one server and session keys, and run without them.
 const EARLY: &[u64] = &[

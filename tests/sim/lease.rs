@@ -1,4 +1,4 @@
-//! The lease of a server, as in `src/server/shard/lease.rs`: its shards take what clients have sent only while it lasts.
+//! A server's lease, as in `src/server/shard/lease.rs`: shards process client requests only while the lease is valid.
 
 use zoo_server::time::Instant;
 
@@ -7,7 +7,7 @@ use crate::shard::Shard;
 use crate::world::World;
 
 impl World {
-    /// The shards may answer clients for as long as the replica says. Those that wait for it are woken.
+    /// Passes the replica's lease to the shards, and wakes the shards that are waiting for it.
     pub fn grant_lease(&mut self, server: usize) {
         let is_endless = self.sabotages(Sabotage::EndlessLease);
         let Some(process) = self.process(server) else { return };
@@ -23,13 +23,13 @@ impl World {
         }
     }
 
-    /// A shard takes what its clients have sent, as long as its lease lasts.
+    /// Lets a shard process its clients' frames while its lease is valid.
     pub fn take_frames(&mut self, server: usize, shard: usize) {
         let now = self.servers[server].clock.now(self.now).instant;
         let Some(process) = self.process(server) else { return };
         if now > process.shards[shard].lease && now <= process.lease {
             process.shards[shard].lease = process.lease;
-            // The ends of sessions that the replica has heard of before it granted this.
+            // First apply the session ends that the replica knew of before it granted this lease.
             for message in std::mem::take(&mut process.shard_inboxes[shard]) {
                 process.shards[shard].hear(message, now);
             }

@@ -1,12 +1,11 @@
-//! The observer of the servers: what each of them really has on its disk, and the one order of committed transactions.
+//! Checks the servers. Tracks what each server really has on disk, and the total order of committed transactions.
 //!
-//! A transaction is committed when the first server lets a client see a state that holds it. From then on
+//! A transaction counts as committed when any server first shows a client a state that contains it. From then on:
 //!
-//! - it is durable on a quorum of the configuration that holds (and a reconfiguration on one of that which it makes, too), by what the
-//!   disks did
-//!   and not by what anybody said of them;
-//! - every server that shows a later state has the same bytes at the same zxid before it, and nothing in between;
-//! - its changes are those of the model ([`Model`]), and every server's tree is the model's at the same zxid, digest included.
+//! - it is durable on a quorum of the active configuration, and a reconfiguration also on a quorum of the new one. The
+//!   ledger checks the disks themselves, not the acknowledgements;
+//! - every server that shows a later state has the same bytes at the same zxid, and no extra transactions in between;
+//! - its changes match the model ([`Model`]), and every server's tree and digest equal the model's at the same zxid.
 //!
 //! The bytes come from the log batches on their way to the disk, and from the log itself after a restart.
 
@@ -40,24 +39,25 @@ impl Logged {
     }
 }
 
-/// What a server's disk holds.
+/// The content of a server's disk.
 #[derive(Clone, Default)]
 pub struct Truth {
-    /// Its log begins behind this: what is before it lies in a snapshot only.
+    /// The log begins after this zxid. Earlier transactions exist only in a snapshot.
     pub base: Zxid,
-    /// Everything that its state is made of, from the first transaction on: also what it has from a snapshot, of its own or of a
-    /// leader.
+    /// All transactions in the server's state, from the first one on. Includes those from its own or a leader's
+    /// snapshot.
     pub records: Vec<Logged>,
-    /// On the medium for certain through here.
+    /// Records through this zxid are certainly durable.
     pub durable: Zxid,
-    /// Shown to clients through here, since the server's last start.
+    /// The last zxid shown to clients since the server's last start.
     shown: Zxid,
-    /// The disk was told to cut the log, or to replace everything, and has not answered.
+    /// A truncation or a snapshot installation that the disk has not yet confirmed.
     pub truncating: Option<Zxid>,
     pub installing: Option<Zxid>,
-    /// What the state is made of that a leader sent last.
+    /// The records that make up the last snapshot sent by a leader.
     pub sent: Vec<Logged>,
-    /// What was on the disk that it had before, until it has a state again: what it acknowledged then may still be committed.
+    /// The records of the lost disk, kept until the server has a state again. Those that it acknowledged may still be
+    /// committed.
     lost: Vec<Logged>,
 }
 
@@ -72,21 +72,22 @@ impl Truth {
         Some(&self.records[index])
     }
 
-    /// Whether it certainly has the transaction, as these bytes or within a snapshot, or had it on the disk that it has just lost.
+    /// Whether the server has the transaction durably, in its log or in a snapshot, or had it on the disk that it just
+    /// lost.
     fn has_durably(&self, logged: &Logged) -> bool {
         let is_it = |record: &Logged| record.fingerprint == logged.fingerprint;
         let was_lost = || self.lost.iter().any(|record| record.zxid == logged.zxid && is_it(record));
         logged.zxid <= self.durable && self.find(logged.zxid).is_some_and(is_it) || was_lost()
     }
 
-    /// Its disk is replaced by an empty one.
+    /// Replaces the disk with an empty one.
     pub fn lose(&mut self) {
         let mut lost = std::mem::take(&mut self.records);
         lost.retain(|record| record.zxid <= self.durable);
         *self = Self { lost, ..Self::default() };
     }
 
-    /// Its log is replaced by an older copy, so its disk has a snapshot of `zxid` and nothing behind it.
+    /// Replaces the log with an older copy, so that the disk has a snapshot of `zxid` and no later records.
     pub fn fall_back(&mut self, zxid: Zxid) {
         let mut lost = self.records.clone();
         lost.retain(|record| record.zxid <= self.durable);
@@ -95,7 +96,7 @@ impl Truth {
         *self = Self { base: zxid, records, durable: zxid, lost, ..Self::default() };
     }
 
-    /// The first transaction that this server wrote alone, and nobody else has, if `kept` is to replace what it has.
+    /// The first transaction from this server's standalone time that would be lost if `kept` replaced its records.
     pub fn lost_by(&self, kept: &[Logged]) -> Option<Zxid> {
         let is_kept = |own: &Logged| {
             let at = kept.binary_search_by_key(&own.zxid, |record| record.zxid);
@@ -112,7 +113,7 @@ impl Truth {
         })
     }
 
-    /// The log was cut behind `to`.
+    /// Records that the log was truncated after `to`.
     pub fn truncate(&mut self, to: Zxid) -> Verdict {
         let end = self.records.partition_point(|record| record.zxid <= to);
         self.loses_nothing(&self.records[..end])?;
@@ -123,7 +124,7 @@ impl Truth {
         Ok(())
     }
 
-    /// Everything was replaced by a leader's state, which is made of these.
+    /// Records that the leader's snapshot has replaced the whole state.
     pub fn install(&mut self, zxid: Zxid) -> Verdict {
         let mut records = std::mem::take(&mut self.sent);
         records.retain(|record| record.zxid <= zxid);
@@ -138,34 +139,34 @@ pub struct Entry {
     pub logged: Logged,
     pub session: SessionId,
     pub cxid: i32,
-    /// Of a refused request: why.
+    /// The error, if the request was rejected.
     pub err: ErrorCode,
-    /// The path of a creation.
+    /// The created path, if any.
     pub created: Option<String>,
     /// The tree's digest after it, once a server has shown a state that ends with it.
     digest: Option<u64>,
 }
 
 pub struct Ledger {
-    /// The configurations that came to hold, by version.
+    /// The configurations that have taken effect, by version.
     configurations: BTreeMap<i64, Membership>,
     pub truths: Vec<Truth>,
     pub entries: Vec<Entry>,
     pub model: Model,
     by_request: BTreeMap<(SessionId, i32), Zxid>,
-    /// By request that is under way: the newest zxid that anybody had been answered when it was made.
+    /// For each request in flight: the newest zxid that any client had been answered with when the request was sent.
     floors: BTreeMap<(SessionId, i32), Zxid>,
-    /// Requests that were answered as not done.
+    /// Requests that were answered as not executed.
     refused: BTreeSet<(SessionId, i32)>,
-    /// The newest zxid of any answer of a write.
+    /// The newest zxid in any response to a write.
     pub answered: Zxid,
     /// The newest committed reconfiguration.
     reconfigured: Option<Zxid>,
-    /// Whether a quorum's disks are looked at.
+    /// Whether to check that each commit is on the disks of a quorum.
     pub checks_quorum: bool,
     pub handles: Handles,
     shown_count: u64,
-    /// Reconfigurations that a client has just heard to be done: their versions.
+    /// The versions of the reconfigurations that clients have just seen succeed.
     pub told_configurations: Vec<i64>,
 }
 
@@ -190,10 +191,10 @@ impl Ledger {
         }
     }
 
-    /// A server goes by this configuration from now on. Whether it is a new one.
+    /// Records that a server has activated this configuration. Returns whether the configuration is new.
     pub fn holds(&mut self, membership: &Membership) -> Result<bool, String> {
         if membership.version == 0 {
-            // As its operator wrote it: each server that joins has another.
+            // Version 0 is written by the operator, and differs for each joining server.
             return Ok(false);
         }
         match self.configurations.get(&membership.version) {
@@ -208,13 +209,14 @@ impl Ledger {
         }
     }
 
-    /// The configuration of this version, if it came to hold.
+    /// The configuration of this version, if it has taken effect.
     pub fn configuration_of(&self, version: i64) -> Option<&Membership> {
         self.configurations.get(&version)
     }
 
-    /// Whether the newest committed reconfiguration came to hold. Perhaps a newer one holds without a record: a power cut can take the
-    /// record and leave the file, and the next leader completes what its files say, as Apache's does.
+    /// Checks that the newest committed reconfiguration has taken effect. A newer one may be active without a record: a
+    /// power cut can lose the record but keep the file. The next leader then completes the reconfiguration in its
+    /// files, as in Apache.
     pub fn has_taken_effect(&self) -> Verdict {
         match self.reconfigured {
             Some(zxid) if !self.configurations.contains_key(&zxid.0) => {
@@ -225,7 +227,7 @@ impl Ledger {
         }
     }
 
-    /// The newest configuration that holds.
+    /// The newest active configuration.
     pub fn configuration(&self) -> &Membership {
         self.configurations.last_key_value().expect("there is the first").1
     }
@@ -258,12 +260,12 @@ impl Ledger {
         self.find(*self.by_request.get(&(session, cxid))?)
     }
 
-    /// A client makes a request that may become a transaction.
+    /// Records a client request that may become a transaction.
     pub fn requested(&mut self, session: SessionId, cxid: i32) {
         self.floors.insert((session, cxid), self.answered);
     }
 
-    /// A client was told that its request was not done.
+    /// Records that a client's request was answered as not executed.
     pub fn refused(&mut self, session: SessionId, cxid: i32) -> Verdict {
         if let Some(entry) = self.of_request(session, cxid)
             && entry.err == ErrorCode::OK
@@ -274,7 +276,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// A server hands a record to its log.
+    /// Records that a server has appended a record to its log.
     pub fn appended(&mut self, server: usize, zxid: Zxid, bytes: &[u8]) -> Verdict {
         let truth = &mut self.truths[server];
         if zxid <= truth.last() {
@@ -285,17 +287,17 @@ impl Ledger {
         Ok(())
     }
 
-    /// A server's disk has made its log durable.
+    /// Records that a server's log is durable through this zxid.
     pub fn durable(&mut self, server: usize, through: Zxid) {
         let truth = &mut self.truths[server];
         truth.durable = truth.durable.max(through);
     }
 
-    /// A server has read its disk after a start. `base`: where its log begins.
+    /// Checks the records that a server recovered at startup. Its log begins after `base`.
     pub fn recovered(&mut self, server: usize, base: Zxid, records: Vec<Logged>, is_rotten: bool) -> Verdict {
         let last = records.last().map_or(base, |record| record.zxid);
         let truth = &mut self.truths[server];
-        // What the disk was told may be done, or not.
+        // An unconfirmed operation may or may not have reached the disk.
         if let Some(to) = truth.truncating.take().filter(|to| last <= *to) {
             truth.truncate(to)?;
         }
@@ -324,11 +326,11 @@ impl Ledger {
         Ok(())
     }
 
-    /// A server lets clients see this state.
+    /// Checks a state that a server makes visible to clients.
     pub fn shown(&mut self, server: usize, view: &View) -> Verdict {
         let truth = &self.truths[server];
         let zxid = match view.zxid() {
-            // The start of an epoch is the state of the last transaction before it.
+            // The start of an epoch has the state of the last transaction before it.
             zxid if zxid.counter() == 0 => {
                 let end = truth.records.partition_point(|record| record.zxid <= zxid);
                 truth.records[..end].last().map_or(Zxid::ZERO, |record| record.zxid)
@@ -339,7 +341,7 @@ impl Ledger {
             return Err(format!("server {server} shows {zxid} behind {}", truth.shown));
         }
         let from = truth.shown;
-        // A learner hears of what is decided, and may show it before its own log has room for it.
+        // A learner may show a committed transaction before its own log has space for it.
         let is_ahead = zxid > truth.last();
         if is_ahead && zxid > self.last() {
             return Err(format!("server {server} shows {zxid}, which it never logged, {} is committed", self.last()));
@@ -410,7 +412,7 @@ impl Ledger {
         }
     }
 
-    /// Compares all znodes of a state that is shown.
+    /// Compares all znodes of a visible state with the model.
     pub fn compare_tree(&mut self, server: usize, view: &View) -> Verdict {
         self.model.compare(view).map_err(|difference| format!("server {server}: {difference}"))
     }
@@ -462,7 +464,7 @@ impl Ledger {
             if let Some(before) = self.by_request.get(&request) {
                 return Err(format!("{zxid} and {before} are the same request {} of {}", request.1, request.0));
             }
-            // Another handle of the session has numbers of its own. It may have been refused before the client came back.
+            // A double uses separate xids. Its request may have been rejected before the client reconnected.
             let newest = self.by_request.range((request.0, 0)..(request.0, FIRST_XID)).next_back();
             if let Some(((_, cxid), before)) = newest.filter(|((_, cxid), _)| *cxid > request.1)
                 && err == ErrorCode::OK

@@ -1,31 +1,31 @@
-//! Whether what clients were told of a znode can be explained by one order of their requests: the search of Wing and Gong, with
-//! Lowe's memory of what was tried. It knows nothing of zxids, servers or logs: only when each request began and ended, and what was
-//! answered. A request without an answer may have been done at any time behind its begin, or never.
+//! Checks that the history of each znode is linearizable, using the search of Wing and Gong with Lowe's memoization.
+//! The checker knows nothing of zxids, servers or logs. It sees only the start, the end and the response of each
+//! request. A request without a response may have taken effect at any time after its start, or never.
 //!
-//! The requests: writes, deletes, and reads behind a `sync`, which begin with it. A znode's version counts its writes, so that few
-//! orders are possible, and the search is short.
+//! It checks writes, deletes, and reads after a `sync`. Such a read counts as starting with the `sync`. A znode's
+//! version counts its writes, so few orders are possible and the search is short.
 
 use std::collections::{BTreeMap, HashSet};
 
 use foldhash::fast::FixedState;
 
-/// A request's life as its client saw it.
+/// A request as its client saw it.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub path: String,
     pub what: What,
-    /// Moments in the order of all of them; `None`: no answer ever came.
+    /// Start and end on the logical clock. The end is `None` if no response arrived.
     pub begun: u64,
     pub ended: Option<u64>,
 }
 
-/// What was asked for, and what was answered.
+/// A request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
     Create {
         value: u64,
     },
-    /// Its version behind it, if that was asked for or answered.
+    /// `version` is the znode's version after the write, if the request or the response determines it.
     Set {
         value: u64,
         version: Option<i32>,
@@ -35,11 +35,11 @@ pub enum What {
     Read(Option<(u64, i32)>),
 }
 
-/// What a znode is.
+/// A znode's value and version, if it exists.
 type State = Option<(u64, i32)>;
 
 impl What {
-    /// The state behind it, if it can be done in this one with the answer that was given.
+    /// The state after this call, or `None` if the call cannot produce its response in `state`.
     fn apply(self, state: State) -> Option<State> {
         match (self, state) {
             (Self::Create { value }, None) => Some(Some((value, 0))),
@@ -55,17 +55,17 @@ impl What {
     }
 }
 
-/// Steps of a search; beyond it nothing is said of the znode.
+/// The step limit of a search. A znode that exceeds it gets no verdict.
 const STEPS_MAX: u64 = 200_000;
 
-/// How many znodes were judged, and how many were too hard to.
+/// How many znodes were checked, and how many exceeded the step limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Judged {
     pub calls: u64,
     pub undecided: u64,
 }
 
-/// Judges all znodes.
+/// Checks the histories of all znodes.
 pub fn judge(history: &[Call]) -> Result<Judged, String> {
     let mut by_path: BTreeMap<&str, Vec<&Call>> = BTreeMap::new();
     for call in history {
@@ -90,7 +90,7 @@ pub fn judge(history: &[Call]) -> Result<Judged, String> {
 }
 
 struct Search<'a> {
-    /// By their begin.
+    /// Sorted by start time.
     calls: Vec<&'a Call>,
     done: Vec<bool>,
     tried: HashSet<(Vec<usize>, State), FixedState>,
@@ -99,7 +99,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Whether the calls that are not done can follow `state`; `first`: all before it are done. `None`: too hard to say.
+    /// Whether the remaining calls can be linearized from `state`. All calls before `first` are done. Returns `None` at
+    /// the step limit.
     fn goes_on(&mut self, mut first: usize, count: usize, state: State) -> Option<bool> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
@@ -109,7 +110,7 @@ impl Search<'_> {
             first += 1;
         }
         self.furthest = self.furthest.max(first);
-        // Nobody may go before a call that ended before it began.
+        // A call cannot precede another call that ended before it began.
         let mut deadline = u64::MAX;
         let mut candidates = Vec::new();
         for index in first..self.calls.len() {
@@ -123,7 +124,7 @@ impl Search<'_> {
         }
         candidates.retain(|index| self.calls[*index].begun <= deadline);
         if candidates.iter().all(|index| self.calls[*index].ended.is_none()) {
-            // The rest may never have been done.
+            // The remaining calls may never have taken effect.
             return Some(true);
         }
         let open: Vec<usize> = std::iter::once(count).chain(candidates.iter().copied()).collect();

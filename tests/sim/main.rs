@@ -1,12 +1,12 @@
 //! The simulator: whole servers, their disks, their network and their clients in virtual time, from one seed.
 //!
-//! A run is a [`plan`] in a [`world`]: up to five servers (and observers), each the product's `Replica` and `LogCore` over
-//! simulated disks ([`server`], [`shard`]), that speak to each other and to [`client`]s over a simulated [`network`]. Faults strike
-//! ([`faults`]; what they are is said in [`plan::Fault`], and how each behaves at the head of its file and of
-//! `zoo_server::storage::sim_disk`), and observers judge: [`ledger`] and [`model`] what servers do, [`client`] what clients are told,
-//! [`linear`] whether that can be explained by one order, [`handles`] whether sessions that are over or have moved are answered. A
-//! session may have several connections at once ([`double`]). [`run`] has two phases: safety under faults, then progress once a quorum is
-//! healed, and the same state everywhere.
+//! A run executes a [`plan`] in a [`world`] of up to five servers, plus observers. Each server is the real `Replica`
+//! and `LogCore` on a simulated disk ([`server`], [`shard`]). Servers and [`client`]s communicate over a simulated
+//! [`network`]. [`faults`] injects the faults listed in [`plan::Fault`]; the module documentation of each part and of
+//! `zoo_server::storage::sim_disk` describes their behavior. Several checkers watch the run. [`ledger`] and [`model`]
+//! check the servers, [`client`] checks the responses, and [`linear`] checks linearizability. [`handles`] checks that
+//! ended or moved sessions get no responses. A session may have several connections at once ([`double`]). [`run`] first
+//! checks safety under faults. It then heals a quorum, and checks progress and that all servers reach the same state.
 //!
 //! ```text
 //! cargo test --release --test sim                                     2,000 seeds
@@ -46,15 +46,15 @@ use std::io::Write;
 use plan::{Plan, Sabotage};
 use runner::{Tally, env_number, run_seeds};
 
-/// Seeds that are run unless told otherwise.
+/// The default number of seeds.
 const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 2_000 };
 
-/// Seeds that are tried until a sabotage is found out.
+/// The maximum number of seeds tried to detect a sabotage.
 const SABOTAGE_SEEDS: u64 = 2_000;
 
-/// To be read by whoever runs the tests: past the capture of the test harness.
+/// Prints a line, bypassing the output capture of the test harness.
 fn say(line: &str) {
-    // Nobody may be listening.
+    // Stdout may be closed.
     let _ = writeln!(std::io::stdout(), "\n{line}");
 }
 
@@ -63,7 +63,7 @@ fn seeds() {
     if let Some(seed) = env_number("ZOO_SIM_SEED") {
         let sabotage = std::env::var("ZOO_SIM_SABOTAGE").ok();
         let sabotage = sabotage.and_then(|name| Sabotage::ALL.into_iter().find(|one| format!("{one:?}") == name));
-        // What the servers say of it themselves. It is listened to once.
+        // Print the servers' own log messages. Only the first call installs the subscriber.
         let _ = tracing_subscriber::fmt().without_time().with_ansi(false).with_writer(std::io::stdout).try_init();
         let outcome = run::run(Plan { trace: true, ..Plan::of(seed, sabotage) });
         say(&format!("seed {seed}: hash {:016x}, {:?}", outcome.hash, outcome.figures));
@@ -75,7 +75,7 @@ fn seeds() {
     let tally = run_seeds(kept::seeds().chain(from..from + count), |seed| Plan::of(seed, None), runner::FAILURES_MAX);
     say(&tally.figures());
     if count >= 500 {
-        // The runs have to meet what they are there for, and nearly all that clients were told has to be judged.
+        // The runs must reach the situations that they are meant to test, and nearly all responses must be checked.
         let total = &tally.total;
         let met = [total.crashes, total.disk_failures, total.snapshots, total.truncations, total.installs];
         let mut met = met.into_iter().chain([total.wiped, total.restored, total.reconfigured]);
@@ -97,8 +97,8 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn every_sabotage_is_found_out() {
     let mut missed = Vec::new();
-    // Once with all observers, and once with those only that see what clients see: then it takes a crash to show what is not on
-    // the disks.
+    // Run with all checkers, then only with those that see what clients see. These need a crash to detect data missing
+    // on disk.
     for checks_disks in [true, false] {
         for sabotage in Sabotage::ALL {
             let plan = |seed| Plan { checks_disks, ..Plan::of(seed, Some(sabotage)) };

@@ -1,5 +1,5 @@
-//! What the znodes have to be: a plain model of ZooKeeper's tree with the whole past of every path, fed with the committed
-//! transactions. It shares no code with the product's tree.
+//! The reference model of ZooKeeper's tree. It applies the committed transactions and keeps the whole history of every
+//! path. It shares no code with the real tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -26,7 +26,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether this is what a client is told.
+    /// Whether `stat` matches this znode.
     pub fn is(&self, stat: &Stat) -> bool {
         let data_length = self.data.as_ref().map_or(0, |data| data.len()) as i32;
         (self.czxid, self.mzxid, self.pzxid) == (stat.czxid, stat.mzxid, stat.pzxid)
@@ -36,31 +36,31 @@ impl Node {
     }
 }
 
-/// How a session is.
+/// The state of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Life {
     Live,
-    /// Its end has begun, and some of its ephemerals may be there still.
+    /// The session is closing, and some of its ephemerals may still exist.
     Ending,
     Over,
 }
 
 #[derive(Default)]
 pub struct Model {
-    /// By path: what it was from each transaction on that changed it.
+    /// For each path: every transaction that changed it, and the resulting znode.
     past: BTreeMap<String, Vec<(Zxid, Option<Node>)>>,
-    /// Sessions that live, and those that have lived.
+    /// All sessions, live or ended.
     sessions: BTreeMap<SessionId, Life>,
     /// By session: its ephemerals.
     ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
-    /// The newest sequence number given below a path.
+    /// The last sequence number assigned under each path.
     numbers: BTreeMap<String, i64>,
-    /// What a recursive watcher of everything would be told, in order.
+    /// The events that a recursive watch on the root would receive, in order.
     pub changes: Vec<(Zxid, String)>,
     pub zxid: Zxid,
 }
 
-/// The znodes that every server has from its start are not ours to judge.
+/// The model does not check the built-in znodes.
 fn is_judged(path: &str) -> bool {
     path != "/" && !path.starts_with("/zookeeper")
 }
@@ -73,19 +73,19 @@ fn parent_of(path: &str) -> &str {
 }
 
 impl Model {
-    /// What is at a path now.
+    /// The current znode at a path.
     fn now(&self, path: &str) -> Option<&Node> {
         self.past.get(path)?.last()?.1.as_ref()
     }
 
-    /// What was at a path when the last transaction was `zxid`.
+    /// The znode at a path as of `zxid`.
     pub fn at(&self, path: &str, zxid: Zxid) -> Option<&Node> {
         let past = self.past.get(path)?;
         let index = past.partition_point(|(changed, _)| *changed <= zxid);
         past[..index].last()?.1.as_ref()
     }
 
-    /// The names of a znode's children when the last transaction was `zxid`.
+    /// The names of a znode's children as of `zxid`.
     pub fn children_at(&self, path: &str, zxid: Zxid) -> BTreeSet<&str> {
         let prefix = format!("{path}/");
         let below = self.past.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
@@ -95,7 +95,7 @@ impl Model {
             .collect()
     }
 
-    /// The first transaction behind `after` that changed the data of a path, or made it or unmade it.
+    /// The first transaction after `after` that created or deleted a znode, or changed its data.
     pub fn next_data_change(&self, path: &str, after: Zxid) -> Option<Zxid> {
         let past = self.past.get(path)?;
         let from = past.partition_point(|(changed, _)| *changed <= after);
@@ -105,7 +105,7 @@ impl Model {
             .map(|(zxid, _)| *zxid)
     }
 
-    /// The first transaction behind `after` that gave a path a child, or took one, or made or unmade the path itself.
+    /// The first transaction after `after` that created or deleted a znode or one of its children.
     pub fn next_child_change(&self, path: &str, after: Zxid) -> Option<Zxid> {
         let past = self.past.get(path)?;
         let from = past.partition_point(|(changed, _)| *changed <= after);
@@ -119,12 +119,12 @@ impl Model {
         self.sessions.get(&session) == Some(&Life::Live)
     }
 
-    /// Whether its end is complete, or it never was.
+    /// Whether the session has ended completely, or never existed.
     pub fn is_over(&self, session: SessionId) -> bool {
         !matches!(self.sessions.get(&session), Some(Life::Live | Life::Ending))
     }
 
-    /// Whether it ever was, live or not.
+    /// Whether the session has ever existed.
     pub fn has_been(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session)
     }
@@ -140,7 +140,7 @@ impl Model {
         past.push((zxid, node));
     }
 
-    /// A committed transaction. What is wrong with it, if anything.
+    /// Applies a committed transaction. Returns an error if the transaction is invalid.
     pub fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>) -> Result<(), String> {
         self.zxid = header.zxid;
         self.change(header, txn)
@@ -159,7 +159,7 @@ impl Model {
             }
             Txn::CloseSession { .. } => {
                 self.sessions.insert(header.session, Life::Over);
-                // Whatever the record lists: none of them may stay.
+                // All ephemerals of the session must be deleted, whatever the record lists.
                 for path in self.ephemerals.remove(&header.session).unwrap_or_default() {
                     self.delete(&path, zxid)?;
                 }
@@ -226,7 +226,7 @@ impl Model {
                     self.put(path, zxid, Some(node));
                 }
             }
-            // One that failed names what was prepared before the failure, and does nothing.
+            // A failed multi lists the operations prepared before the failure, and changes nothing.
             Txn::Multi(subs) if subs.iter().any(|sub| matches!(sub.txn, Txn::Error { .. })) => {}
             Txn::Multi(subs) => {
                 for sub in subs {
@@ -258,7 +258,7 @@ impl Model {
         Ok(())
     }
 
-    /// Sequence numbers rise, and none is given twice.
+    /// Checks that sequence numbers increase and are never reused.
     fn number(&mut self, parent: &str, path: &str, zxid: Zxid) -> Result<(), String> {
         let digits = path.len().checked_sub(10).map(|at| &path.as_bytes()[at..]);
         let Some(digits) = digits.filter(|digits| digits.iter().all(u8::is_ascii_digit)) else { return Ok(()) };
@@ -271,7 +271,7 @@ impl Model {
         }
     }
 
-    /// Compares a server's tree with what it has to be at its zxid, and names the first difference.
+    /// Compares a server's tree with the model at the same zxid, and reports the first difference.
     pub fn compare(&self, view: &View) -> Result<(), String> {
         let zxid = view.zxid();
         let mut expected = 0;

@@ -1,14 +1,14 @@
-//! The network: streams between two ends, and the votes of elections, whose newest overwrites the one before it.
+//! The simulated network: streams between two endpoints, and election votes. A new vote overwrites the previous one.
 //!
 //! Fault model:
-//! - A message takes as long as chance says. A stream's bytes keep their order and are cut into pieces anywhere (those of clients
-//!   stay whole frames: how those are cut is no concern of what is simulated here).
-//! - A direction between two machines can be blocked. What is sent meanwhile arrives when the block is gone, as TCP sends again;
-//!   no connection can be made while either direction is blocked.
-//! - A stream can be cut: what is under way is lost, and each end learns of it at a time of its own or not before it sends.
-//! - When a process ends its machine ends its streams, behind what was sent; when a machine loses its power nobody is told. Who
-//!   sends to a process that is not there any more is told so once the machine is up.
-//! - Votes are sent again when the connection between two servers is made anew; one that is under way may be lost then.
+//! - A message has a random delay. A stream's bytes keep their order, but are split at arbitrary points. Client streams
+//!   keep whole frames, because their framing is not under test here.
+//! - One direction between two machines can be blocked. Data sent meanwhile arrives when the block ends, as with TCP
+//!   retransmission. No connection can be made while either direction is blocked.
+//! - A stream can break. Data in flight is lost, and each end notices after its own delay, or only when it sends.
+//! - When a process ends, its machine closes its streams after the data already sent. A power cut notifies no peer. A
+//!   peer that sends to a dead process gets a reset once the machine is up.
+//! - Votes are resent when two servers reconnect. A vote in flight may be lost then.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use zoo_server::replica::event::{DialId, LinkId};
 /// A machine: servers first, then clients, then their doubles.
 pub type Machine = usize;
 
-/// Which start of a server's process.
+/// Counts the starts of a server's process.
 pub type Life = u32;
 
-/// A stream's number; never used again.
+/// A stream's id, which is never reused.
 pub type StreamId = u64;
 
-/// Who holds one end of a stream. A double is another handle of a client's session.
+/// The owner of one end of a stream. A double is another handle of a client's session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
     Client(usize),
@@ -36,7 +36,7 @@ pub enum End {
 }
 
 impl End {
-    /// The server whose process it belongs to.
+    /// The server process that owns this end, if any.
     pub const fn server(self) -> Option<(usize, Life)> {
         match self {
             Self::Client(_) | Self::Double(_) => None,
@@ -47,11 +47,11 @@ impl End {
     }
 }
 
-/// What travels in one direction.
+/// The data in flight in one direction.
 #[derive(Default)]
 pub struct Pipe {
     pub pieces: VecDeque<Piece>,
-    /// When the last of them arrives.
+    /// When the last piece arrives.
     pub last: u64,
 }
 
@@ -65,20 +65,20 @@ pub struct Stream {
     pub machines: [Machine; 2],
     /// From each end to the other.
     pub pipes: [Pipe; 2],
-    /// Whether the end still believes in it.
+    /// Whether each end still considers the stream open.
     pub is_open: [bool; 2],
-    /// The end is told that it is over as soon as it sends something.
+    /// The stream is broken. An end learns this as soon as it sends.
     pub is_dead: bool,
 }
 
 /// The newest vote from one server to another.
 #[derive(Default)]
 pub struct VoteSlot {
-    /// It has not arrived yet.
+    /// The vote in flight.
     pub waiting: Option<Arc<[u8]>>,
-    /// It has arrived; sent again when the connection is made anew.
+    /// The delivered vote, which is resent after a reconnect.
     pub sent: Option<Arc<[u8]>>,
-    /// Somebody looks after it already.
+    /// Whether a delivery is already scheduled.
     pub is_due: bool,
 }
 
@@ -109,7 +109,7 @@ impl Network {
         self.next_stream
     }
 
-    /// Streams of which a process holds an open end, and which end.
+    /// The streams that a process has open, each with the side that the process owns.
     pub fn of_process(&self, server: usize, life: Life) -> Vec<(StreamId, usize)> {
         let mut found = Vec::new();
         for (id, stream) in &self.streams {
@@ -122,7 +122,7 @@ impl Network {
         found
     }
 
-    /// Drops a stream that nobody believes in any more.
+    /// Drops a stream once both ends have closed it.
     pub fn tidy(&mut self, id: StreamId) {
         if self.streams.get(&id).is_some_and(|stream| stream.is_open == [false; 2]) {
             self.streams.remove(&id);

@@ -1,5 +1,5 @@
-//! What a seed stands for: how many servers and clients there are, which kinds of faults strike and how often. Each seed switches
-//! off a part of it, which reaches corners that a bit of everything does not.
+//! The plan that a seed determines: the numbers of servers and clients, the kinds of faults and their frequency. Each
+//! seed disables some features, which reaches corner cases that a uniform mix would miss.
 
 use zoo_server::ids::Zxid;
 
@@ -7,30 +7,30 @@ use crate::cuts::old_version;
 use crate::kept;
 use crate::random::Random;
 
-/// A fault that is put into the servers or their surroundings by hand, to show that the checkers see it.
+/// A deliberate bug in the servers or their environment, to show that the checkers detect it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Sabotage {
-    /// The log is said to be durable before it is.
+    /// The log is reported as durable too early.
     AckBeforeSync,
-    /// The epochs are saved at once, and what was to be durable before them is not.
+    /// The epochs are saved at once, before the records that must be durable first.
     EpochBeforeHistory,
-    /// The leader hears an acknowledgement that its follower never gave.
+    /// The leader receives an acknowledgement that its follower never sent.
     CommitWithoutQuorum,
-    /// A log is said to be truncated and is not.
+    /// A truncation is reported but not performed.
     SkippedTruncation,
-    /// A shard closes no connection whose session has ended or moved.
+    /// A shard does not close connections whose session has ended or moved.
     DeafShard,
-    /// Shards answer although the lease of their server has run out: it may have stood still, and have been replaced.
+    /// Shards answer after their server's lease has expired, although the server may have been paused and replaced.
     EndlessLease,
-    /// One server does not remove one ephemeral of a session that ends.
+    /// One server fails to delete one ephemeral of a closed session.
     LostEphemeral,
-    /// A shard tells the watchers behind the answers.
+    /// A shard sends watch events after the responses.
     EventAfterRead,
-    /// A configuration is said to be saved and is not.
+    /// A configuration is reported as saved but is not.
     UnsavedConfiguration,
     /// A server that has lost its disk votes as if it were new.
     VoteOfTheWiped,
-    /// A server that stood alone forgets that, and takes whatever history a leader has.
+    /// A formerly standalone server forgets its origin, and accepts any leader's history.
     ForgottenOrigin,
 }
 
@@ -49,24 +49,24 @@ impl Sabotage {
         Self::ForgottenOrigin,
     ];
 
-    /// Whether a server that stands alone can have it.
+    /// Whether the sabotage applies to a standalone server.
     pub const fn is_possible_alone(self) -> bool {
         matches!(self, Self::AckBeforeSync | Self::EventAfterRead | Self::DeafShard)
     }
 }
 
-/// The kinds of faults that strike while a run is in its first phase.
+/// The kinds of faults that are injected in the first phase of a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
-    /// A process ends, its machine goes on.
+    /// A process is killed, but its machine stays up.
     Kill,
-    /// A machine loses its power: what was not synced is gone, torn, or there.
+    /// A machine loses power. Unsynced writes are lost, torn or intact.
     PowerCut,
-    /// As one of the two, after so many more steps of the process.
+    /// A kill or a power cut, after a number of further steps of the process.
     CrashAtStep,
     /// All machines lose their power at once.
     PowerCutOfAll,
-    /// A process stands still, for longer than any timeout at times.
+    /// A process is suspended, sometimes for longer than any timeout.
     Pause,
     /// Servers are cut off from each other, in both directions.
     Partition,
@@ -80,7 +80,7 @@ pub enum Fault {
     FailedDisk,
     /// A disk is full for a while.
     FullDisk,
-    /// A file rots.
+    /// A file is corrupted.
     Rot,
     /// The wall clock of a server jumps.
     WallJump,
@@ -104,26 +104,26 @@ impl Fault {
     ];
 }
 
-/// The server that stood alone, and how much it has.
+/// The formerly standalone server, and the number of its transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct Grown {
     pub server: usize,
     pub records: u32,
 }
 
-/// A server returns with an empty disk in the worst case: another server was away before, so it lacks the last writes, and the servers that
-/// have them are away when the two meet.
+/// The worst case of a lost disk. Another server was down earlier, so it lacks the last writes. When it meets the wiped
+/// server, the servers that have those writes are down.
 #[derive(Clone, Copy, Debug)]
 pub struct Wipe {
-    /// When.
+    /// When the disk is lost.
     pub at: u64,
-    /// Whose disk.
+    /// The server that loses its disk.
     pub server: usize,
-    /// Who is away before it.
+    /// The server that is down before the loss.
     pub lagging: usize,
-    /// Only its log is lost, and comes from a backup that is older than its newest snapshot.
+    /// Only the log is lost. It is restored from a backup that is older than the newest snapshot.
     pub restores_log: bool,
-    /// Who is away when it is back, and for how long.
+    /// The server that is down when the wiped server returns, and for how long.
     pub absent: usize,
     pub absent_for: u64,
 }
@@ -156,16 +156,17 @@ impl Backlog {
     }
 }
 
-/// How long a machine stays off whose disk was replaced: as long as a leader may wait for others on its word, three times `initLimit`.
+/// How long a machine stays off after its disk was replaced: three times `initLimit`. A leader may rely on the server's
+/// earlier answer for that long while it waits for others.
 pub const WIPED_FOR: u64 = 6_000_000;
 
-/// See the file's page. Times are in microseconds.
+/// See the module documentation. Times are in microseconds.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
     /// Servers with a vote.
     pub participants: usize,
-    /// Servers without.
+    /// Servers without a vote.
     pub observers: usize,
     pub shards: usize,
     pub clients: usize,
@@ -173,17 +174,17 @@ pub struct Plan {
     pub doubles: usize,
     /// Milliseconds.
     pub tick_ms: u32,
-    /// How long faults strike.
+    /// The duration of the fault phase.
     pub faulty_for: u64,
-    /// The mean time between two of them.
+    /// The mean time between two faults.
     pub fault_every: u64,
-    /// Those that may strike.
+    /// The enabled kinds of faults.
     pub faults: Vec<Fault>,
     /// How far the servers' clocks may run from the true time, in millionths.
     pub clock_rate_ppm: u64,
     /// The mean time between two requests of a client.
     pub think: u64,
-    /// Requests that a client has under way at most.
+    /// The maximum number of requests in flight per client.
     pub pipelined: usize,
     pub snapshot_txns_max: u64,
     pub segment_len: u64,
@@ -192,43 +193,44 @@ pub struct Plan {
     pub slow_per_mille: u64,
     /// Transactions that a member keeps for its learners.
     pub history_max: usize,
-    /// Bytes of them that a learner is sent at once while it catches up.
+    /// The bytes of history that a learner is sent at once while it catches up.
     pub piece_bytes: usize,
-    /// So long it takes at most until what a learner was sent has left: its connection takes no more at once.
+    /// The maximum time until data queued for a learner has been sent. The connection accepts no more data until then.
     pub link_lag: u64,
     pub finalize_wait_ms: u64,
     pub force_snapshot_sync: bool,
-    /// Transactions of an epoch, behind which its leader lays down its office: the counter of zxids ends so soon here.
+    /// The number of transactions per epoch after which the leader steps down. Simulates an early overflow of the zxid
+    /// counter.
     pub epoch_txns_max: u32,
     /// Ephemerals that one transaction deletes when a session ends.
     pub ending_step: usize,
     /// All disks hold one transaction of the first epoch when the run begins, with this counter; `None`: they are empty.
     pub past: Option<u32>,
-    /// One server stood alone before the run, and has so many transactions of that time. The servers start seconds apart.
+    /// One server ran standalone before the run, and has transactions from that time. The servers start seconds apart.
     pub grown: Option<Grown>,
-    /// A disk is lost, while the others come and go.
+    /// A disk is lost while other servers stop and restart.
     pub wipe: Option<Wipe>,
     pub backlog: Option<Backlog>,
     /// Clients reconfigure the ensemble: servers leave and join, with a vote or without.
     pub reconfigures: bool,
-    /// The files of configurations refuse to be written for a while: in one of so many times.
+    /// Configuration files are temporarily unwritable, in one of this many periods.
     pub files_refuse: Option<u64>,
-    /// Servers often end in the middle of a reconfiguration, which may name all members anew.
+    /// Servers often crash in the middle of a reconfiguration, which may replace the whole member list.
     pub cuts_reconfigurations: bool,
-    /// An ensemble of one takes others, and its leader ends while that is under way. Nothing else goes wrong.
+    /// An ensemble of one adds members, and its leader crashes during the reconfiguration. There are no other faults.
     pub grows_from_one: bool,
-    /// So many servers are members at first; the others wait to join.
+    /// The number of initial members. The other servers wait to join.
     pub founders: usize,
-    /// The members' data was wiped before the run began; their configuration files are of an earlier life, and have this version.
+    /// The members' data was wiped before the run, but their old configuration files remain and have this version.
     pub old_files: Option<Zxid>,
-    /// Whether the disks of a quorum are looked at when something is committed. Without it, what is missing there is found when it
-    /// is missed.
+    /// Whether to check the disks of a quorum at each commit. Otherwise missing data is detected only when it is
+    /// needed.
     pub checks_disks: bool,
-    /// Some disks stay full when a quorum is healed, as many as the others can do without.
+    /// Some disks stay full when a quorum is healed: as many as the ensemble can tolerate.
     pub keeps_full: bool,
-    /// Strangers reach the quorum port of every new leader.
+    /// Strangers connect to the quorum port of every new leader.
     pub has_strangers: bool,
-    /// The disks need room for overwritten blocks, too, as btrfs does: a full disk rejects writes into reserved segments.
+    /// Overwriting a block needs free space, as on btrfs. A full disk then rejects writes into reserved segments.
     pub copies_on_write: bool,
     pub sabotage: Option<Sabotage>,
     pub trace: bool,
@@ -296,7 +298,7 @@ impl Plan {
             latency: random.between(50, 3_000),
             slow_per_mille: if random.one_in(2) { 0 } else { random.below(50) },
             history_max: random.between(1, 200) as usize,
-            // Small pieces and slow links together would be slower than the clients write.
+            // With both small pieces and slow links, a learner could not keep up with the clients' writes.
             piece_bytes: if Random::new(seed ^ 0x1a6).one_in(2) { 200 } else { 20_000 },
             link_lag: {
                 let mut random = Random::new(seed ^ 0x1a6);
@@ -305,7 +307,7 @@ impl Plan {
             finalize_wait_ms: random.between(20, 200),
             force_snapshot_sync: random.one_in(20),
             epoch_txns_max: {
-                // Of its own, so that seeds that found something before are what they were in all else.
+                // A separate generator, so that kept seeds are otherwise unchanged.
                 let mut random = Random::new(seed ^ 0xe90c);
                 if random.one_in(8) { random.between(30, 400) as u32 } else { u32::MAX }
             },
@@ -338,14 +340,15 @@ impl Plan {
             trace: false,
         };
         if plan.wipe.is_some_and(|wipe| wipe.restores_log) {
-            // So often that there is one behind the copy.
+            // Take snapshots often enough that one is newer than the backup.
             plan.snapshot_txns_max = random.between(5, 30);
         }
         plan.cut_reconfigurations();
         plan
     }
 
-    /// Half of the runs with reconfigurations cut them at every step. Chance is its own here, so that the others are what they were.
+    /// Interrupts reconfigurations in half of the runs that have them. Uses a separate generator, so that the other
+    /// runs are unchanged.
     fn cut_reconfigurations(&mut self) {
         let mut random = Random::new(self.seed ^ 0x4ec0);
         if !self.reconfigures || self.sabotage.is_some() || self.grown.is_some() || random.one_in(2) {

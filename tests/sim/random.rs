@@ -1,14 +1,14 @@
-//! The one source of chance of a run. Everything that is drawn in a run is drawn here, in the order of events, so that a seed says
-//! all of it.
+//! A run's source of randomness. All values are drawn here in the order of events, so the seed determines the whole
+//! run.
 
-/// SplitMix64: small, even, and the same everywhere.
+/// SplitMix64: small, uniform, and identical on every platform.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
     pub fn new(seed: u64) -> Self {
         let mut random = Self(seed);
-        // Neighbouring seeds shall have nothing in common.
+        // Decorrelate adjacent seeds.
         random.0 = random.next() ^ 0x5a00_5a00_5a00_5a00;
         random
     }
@@ -18,22 +18,22 @@ impl Random {
         mix(self.0)
     }
 
-    /// A number below `bound`; 0 if that is 0.
+    /// A number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next().checked_rem(bound).unwrap_or(0)
     }
 
-    /// A number from `low` on and below `high`.
+    /// A number in `low..high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low))
     }
 
-    /// An index of something that has `len` of them.
+    /// An index in `0..len`.
     pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
 
-    /// True so many times in a thousand.
+    /// True with a probability of `times` in 1000.
     pub fn per_mille(&mut self, times: u64) -> bool {
         self.below(1000) < times
     }
@@ -50,7 +50,7 @@ pub const fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A fingerprint of bytes: for comparing, not against an adversary.
+/// A non-cryptographic hash for comparing bytes.
 pub fn fingerprint(bytes: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64 ^ bytes.len() as u64;
     let mut chunks = bytes.chunks_exact(8);

@@ -1,4 +1,4 @@
-//! One run: safety under faults, then progress once they are over, then the same state everywhere.
+//! One run. Checks safety under faults, then progress after healing, then that all servers have the same state.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,14 +13,15 @@ use crate::plan::Plan;
 use crate::server::Server;
 use crate::world::{Figures, World};
 
-/// How long it may take, virtually, until clients get on once a quorum is healed.
+/// The virtual time within which clients must make progress once a quorum is healed.
 const PROGRESS_WITHIN: u64 = 60_000_000;
-/// What every client has to get done by then.
+/// The number of writes that every client must complete in that time.
 const PROGRESS_WRITES: u64 = 3;
-/// The same where some disks are full: so much that the room which their logs have laid by is not enough.
+/// The number of writes if some disks are full. It exceeds the space that their logs have reserved.
 const PROGRESS_WRITES_FULL: u64 = 60;
 
-/// A snapshot may be lost with a leader's office, or to a full disk, some times one behind the other.
+/// The allowed log length, in snapshot intervals. Several snapshots in a row may fail because a leader steps down or a
+/// disk is full.
 const LOGS_MAX: u64 = 3;
 const LOGS_BESIDES: u64 = 60;
 
@@ -31,11 +32,11 @@ pub struct Outcome {
 }
 
 thread_local! {
-    /// The words of the last panic of this thread.
+    /// The message of this thread's last panic.
     static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// A server that panics is a finding, to be told with its seed rather than printed at once.
+/// Captures panics, so that a server's panic is reported with its seed instead of printed at once.
 fn catch_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -53,7 +54,7 @@ thread_local! {
     static IS_RUNNING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs what the plan says.
+/// Executes the plan.
 pub fn run(plan: Plan) -> Outcome {
     catch_panics();
     IS_RUNNING.set(true);
@@ -81,11 +82,11 @@ fn phases(world: &mut World) {
     if world.violation.is_some() {
         return;
     }
-    // Progress with a quorum, in half of the runs with no more than that.
+    // Progress with a quorum. Half of the runs heal only a minimal quorum.
     let is_member = |server: &usize| world.ledger.configuration().is_participant(server_id(*server));
     let mut quorum: Vec<usize> = (0..world.servers.len()).filter(is_member).collect();
     let majority = quorum.len() / 2 + 1;
-    // Those in doubt may be there beside it.
+    // Servers whose history is in doubt may run too, but do not count.
     let healthy = |world: &World, quorum: &[usize]| quorum.iter().filter(|server| world.has_history(**server)).count();
     if world.random.one_in(2) && world.is_agreed() {
         while healthy(world, &quorum) > majority {
@@ -97,11 +98,11 @@ fn phases(world: &mut World) {
     if world.plan.cuts_reconfigurations && !needs_all {
         quorum = world.sufficient_servers();
     } else if !world.is_agreed() || needs_all {
-        // Servers without a history that counts need all others, or a leader that a quorum has without them. One that does not know which
-        // configuration holds may need servers that are no members any more.
+        // Servers without a valid history need all others, or a leader that was elected without them. A server that
+        // does not know the active configuration may need former members.
         quorum = (0..world.servers.len()).collect();
     }
-    // Those that the others can do without may be there with full disks, one of which may lead.
+    // Servers that the quorum does not need may have full disks. One of them may be the leader.
     let mut full = Vec::new();
     if world.plan.keeps_full && world.is_agreed() && !world.plan.cuts_reconfigurations && !needs_all {
         let leader = world.servers.iter().position(|server| server.standing() == Some(Standing::Leading));
@@ -128,7 +129,7 @@ fn phases(world: &mut World) {
     must_settle(world, &all);
     must_agree(world);
     for client in 0..world.clients.len() {
-        // What is still under way has an unknown outcome.
+        // Requests still in flight have an unknown outcome.
         let World { clients, history, .. } = &mut *world;
         clients[client].lost(history);
     }
@@ -138,14 +139,15 @@ fn phases(world: &mut World) {
     }
 }
 
-/// Whether others than these servers are needed, too: for the configuration that clients have come to meanwhile (seed 823332), or for
-/// one that is proposed. A client may have asked for it just before the others went down: from then on nothing is committed, and
-/// nobody is elected, without a quorum of both (seed 122282).
+/// Whether more servers are needed, for a configuration that was committed meanwhile (seed 823332) or for a proposed
+/// one. A client may have requested it just before the other servers went down. Commits and elections then need a
+/// quorum of both configurations (seed 122282).
 fn asks_for_more(world: &World, servers: &[usize]) -> bool {
     !world.is_enough(servers)
 }
 
-/// What was proposed when the servers went down is completed or given up by all that are healed, alike.
+/// Checks that the healed servers all commit or all discard a configuration that was proposed when the servers went
+/// down.
 fn must_settle(world: &mut World, servers: &[usize]) {
     if world.violation.is_some() || !world.plan.cuts_reconfigurations || asks_for_more(world, servers) {
         return;
@@ -176,14 +178,14 @@ fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&W
     }
 }
 
-/// Without new requests all servers come to the same state, which is that of the model.
+/// Checks that, without new requests, all servers converge on the model's state.
 fn must_agree(world: &mut World) {
     if world.violation.is_some() {
         return;
     }
     world.clients.iter_mut().for_each(|client| client.is_retired = true);
-    // Who was sent the leader's state stands at the start of its epoch, and so long as nothing is written in it nothing is missing
-    // (seed 10361).
+    // A server that received a snapshot is at the start of the epoch. It is up to date if the epoch has no writes (seed
+    // 10361).
     let is_at_end = |zxid: Zxid, last: Zxid| zxid == last || zxid.counter() == 0 && zxid > last;
     let is_settled = |world: &World| {
         world.clients.iter().all(|client| client.is_quiet() || !client.is_open())
@@ -208,9 +210,10 @@ fn must_agree(world: &mut World) {
     world.check(has_taken_effect);
     for server in 0..world.servers.len() {
         let Some(process) = &world.servers[server].process else { continue };
-        // Whoever it follows: a log without snapshots could never be purged, and would take ever longer to read.
+        // Every server must take snapshots. Otherwise its log could never be purged, and recovery would take ever
+        // longer.
         let (logged, usual) = (process.logged_since_snapshot, world.plan.snapshot_txns_max);
-        // What a leader sends a newcomer of its history comes at once, and the snapshot behind it with the next write.
+        // A new member receives the leader's history all at once, and takes a snapshot only at the next write.
         let besides = LOGS_BESIDES + world.plan.history_max as u64;
         let version = process.shards[0].version.clone();
         if logged > LOGS_MAX * usual + besides {
@@ -220,8 +223,8 @@ fn must_agree(world: &mut World) {
         }
         let verdict = world.ledger.compare_tree(server, &version);
         world.check(verdict);
-        // Ephemerals of the dead are gone, those of the living are there: the model says so znode by znode, and here it is said
-        // the other way round.
+        // The model has checked the ephemerals znode by znode. Check by session too: no ended session may own
+        // ephemerals.
         for session in version.ephemeral_sessions() {
             if !world.ledger.model.is_live(session) {
                 world.check(Err(format!("server {server} has ephemerals of session {session}, which is dead")));

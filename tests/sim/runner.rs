@@ -1,4 +1,4 @@
-//! Many seeds on all cores: each run is alone on its thread, so nothing of one can reach another.
+//! Runs many seeds on all cores. Each run has its thread to itself, so runs cannot affect each other.
 
 use std::sync::Mutex;
 use std::time::Instant;
@@ -7,21 +7,21 @@ use crate::plan::{Plan, Sabotage};
 use crate::run::{Outcome, run};
 use crate::world::Figures;
 
-/// After so many failing seeds no more are begun.
+/// No more seeds are started after this many have failed.
 pub const FAILURES_MAX: usize = 5;
 
-/// A number that the environment gives.
+/// Reads a number from an environment variable.
 pub fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.trim().parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-/// What many runs came to.
+/// The combined results of many runs.
 pub struct Tally {
     pub runs: u64,
-    /// For whoever reads it: what was wrong, and the command that shows it again.
+    /// A description of each failure, with the command that reproduces it.
     pub failures: Vec<String>,
-    /// By seed.
+    /// The violations, by seed.
     pub found: Vec<(u64, String)>,
     pub total: Figures,
     begun: Instant,
@@ -53,7 +53,7 @@ impl Tally {
     }
 }
 
-/// Runs the seeds until there are none left or so many have failed.
+/// Runs the seeds until none are left or the failure limit is reached.
 pub fn run_seeds(
     seeds: impl Iterator<Item = u64> + Send,
     plan: impl Fn(u64) -> Plan + Sync,

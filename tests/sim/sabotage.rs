@@ -1,15 +1,16 @@
-//! Faults put in by hand ([`Sabotage`]), all of them around the product: what a shell, a disk or a network would do wrong.
+//! Deliberate bugs ([`Sabotage`]). All are outside the production code, and model a faulty shell, disk or network.
 //!
-//! - ACK before sync: the replica is told that its log is durable when it hands it over.
-//! - currentEpoch before history: while a member synchronises, what it logs is said to be durable and reaches the disk a while
-//!   later; its epochs reach the disk at once.
-//! - commit without quorum: with each batch of a leader, acknowledgements of its followers are forged.
-//! - skipped TRUNC: the replica gets the state at the cut, and the log on the disk stays as it is.
-//! - a lost ephemeral: one member is told of one path less than a session's end removes.
-//! - an event behind the answer: shards tell watchers last (see [`crate::shard`]).
-//! - an unsaved configuration: what the files of a member refuse is said to be saved (see [`crate::files`]).
-//! - a vote of the wiped: every empty server is told that it is new.
-//! - a forgotten origin: a server that stood alone is told that its data is of the first epoch.
+//! - ACK before sync: the replica is told that a batch is durable as soon as it submits the batch.
+//! - currentEpoch before history: while a member synchronizes, its records are reported as durable but reach the disk
+//!   later. Its epochs reach the disk at once.
+//! - commit without quorum: the followers' acknowledgements are forged for each batch of a leader.
+//! - skipped TRUNC: the replica gets the truncated state, but the log on disk stays unchanged.
+//! - a lost ephemeral: when a session ends, one member receives the list of its ephemerals with one path missing.
+//! - an event after the response: shards send watch events last (see [`crate::shard`]).
+//! - an unsaved configuration: a failed write of the configuration files is reported as successful (see
+//!   [`crate::files`]).
+//! - a wiped server votes: every empty server is told that it is new.
+//! - a forgotten origin: a formerly standalone server is told that its data is from the first epoch.
 
 use zoo_server::ids::Zxid;
 use zoo_server::replica::event::{Event, LinkId, Reloaded};
@@ -31,7 +32,7 @@ impl World {
         self.plan.sabotage == Some(sabotage)
     }
 
-    /// A batch of a member that synchronises reaches the disk later than is said.
+    /// Reports a synchronizing member's batch as durable, but writes it only later.
     pub fn withhold(&mut self, server: usize, batch: Batch) {
         let life = self.servers[server].life;
         let last = batch.last();
@@ -49,7 +50,7 @@ impl World {
         }
     }
 
-    /// Its followers are said to have acknowledged what the leader has just logged.
+    /// Forges the followers' acknowledgements of the batch that the leader has just logged.
     pub fn forge_acks(&mut self, server: usize, zxids: &[Zxid]) {
         let Some(process) = self.process(server) else { return };
         let mut acks = Vec::new();
@@ -64,7 +65,7 @@ impl World {
         }
     }
 
-    /// The state at the cut, from a copy of the disk.
+    /// Recovers the truncated state from a copy of the disk, and leaves the real disk unchanged.
     pub fn pretend_truncation(&mut self, server: usize, to: Zxid) {
         let options = self.recovery_options();
         let storage = self.storage_options();
@@ -82,7 +83,7 @@ impl World {
         }
     }
 
-    /// What a learner hears of its leader: one ephemeral less than there is.
+    /// Removes one ephemeral from the packets that a learner receives from its leader.
     pub fn tampered(&self, server: usize, bytes: Vec<u8>) -> Vec<u8> {
         let victim = self.plan.seed as usize % self.servers.len();
         if !self.sabotages(Sabotage::LostEphemeral) || server != victim {
@@ -96,7 +97,7 @@ impl World {
             let data = shorter.map(Into::into).or_else(|| packet.data.clone());
             QuorumPacket { data, ..packet }.encode(&mut out);
         }
-        // A state is no packet, and stays as it is.
+        // A snapshot is not a packet, and stays unchanged.
         if out.len() <= bytes.len() && reader.take_rest().is_empty() { out } else { bytes }
     }
 }
@@ -129,7 +130,7 @@ fn truncated(
     let mut core = LogCore::open(disk, storage, &recovered.log, 1)?;
     core.handle(Command::Truncate { to });
     let mut done = Vec::new();
-    // A cut takes a handful of operations.
+    // A truncation takes only a few operations.
     for _ in 0..10_000 {
         while core.step(disk) {}
         while let Some(report) = core.poll_report() {

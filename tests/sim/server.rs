@@ -1,16 +1,18 @@
-//! A server: a machine with a disk and clocks, and perhaps a process on it, which is the product's [`Replica`], the product's
-//! [`LogCore`] and shards as in [`crate::shard`], each in turns of its own as if on a thread of its own.
+//! A simulated server: a machine with a disk, clocks and at most one process. The process consists of the real
+//! [`Replica`], the real [`LogCore`] and the shards of [`crate::shard`]. Each of them is scheduled separately, as if it
+//! had its own thread.
 //!
 //! This file does what `src/server/replica_shell` and `src/server/log_thread.rs` do, without threads.
 //!
 //! Fault model:
-//! - A process can end between any two of its steps: an event that it takes, an action that it performs, a step of its log core, a
-//!   completion of its disk. Killed, it leaves what it wrote; with its machine's power it leaves what was synced, and of the rest any
-//!   sectors, names and lengths (`zoo_server::storage::sim_disk`).
-//! - A process can stand still, for longer than any timeout; what is sent to it meanwhile waits.
-//! - A disk can be slow, full for a while, fail a write or a sync (the process ends then, and what was under way is there or not), and
-//!   rot. A server that refuses to start because of that is wiped by its operator.
-//! - Each server has clocks of its own: the monotonic one runs faster or slower by up to 2 %, the wall clock is off by minutes and jumps.
+//! - A process can crash between any two steps: handling an event, performing an action, a step of the log core, a disk
+//!   completion. After a kill, all written data survives. After a power cut, synced data survives, plus any subset of
+//!   the other sectors, names and lengths (`zoo_server::storage::sim_disk`).
+//! - A process can be suspended for longer than any timeout. Messages sent to it meanwhile are queued.
+//! - A disk can be slow, be full for a while, or corrupt a file. If corruption prevents a start, the operator wipes the
+//!   server. A write or a sync can also fail. The process then exits, and writes in flight may or may not survive.
+//! - Each server has its own clocks. The monotonic clock drifts by up to 2 %, and the wall clock is off by minutes and
+//!   jumps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -43,8 +45,9 @@ use crate::random::Random;
 use crate::shard::Shard;
 use crate::world::{Due, World};
 
-/// The replica keeps this much of the log's room for the ends of sessions. Segments here are far smaller, so the room that it is
-/// told of is larger by this: what does not fit waits in the log core, which is all that a session's end could do.
+/// The replica reserves this much log space for closing sessions. Segments here are far smaller, so the simulator adds
+/// this amount to the space that it reports. A record that does not fit waits in the log core; closing a session could
+/// do no better.
 const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
 const RECORD_LEN_MAX: usize = 16 << 10;
@@ -52,9 +55,9 @@ const RECORD_LEN_MAX: usize = 16 << 10;
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Crash {
-    /// The machine goes on: what was written is there.
+    /// The machine stays up, so all written data survives.
     Kill,
-    /// So does the power: what was not synced may be there, in part or not at all.
+    /// The machine loses power. Unsynced data may survive completely, partly or not at all.
     PowerCut,
 }
 
@@ -63,33 +66,32 @@ pub struct Server {
     pub life: Life,
     pub process: Option<Process>,
     pub clock: Clock,
-    /// Nothing happens to its process before.
+    /// The process is suspended until this time.
     pub paused_until: u64,
-    /// It ends after so many more steps.
+    /// The process crashes after this many more steps.
     pub crash_after: Option<(u32, Crash)>,
-    /// A file of its disk was damaged.
+    /// A file on its disk was corrupted.
     pub is_rotten: bool,
     /// Its machine has power.
     pub is_powered: bool,
     /// The operator is about to start it.
     pub is_starting: bool,
-    /// It has served once.
+    /// The server has served clients at least once.
     pub has_served: bool,
-    /// It is empty, or was and has not proven its history since.
+    /// The server is empty, or was empty and has not proven its history since.
     pub is_in_doubt: bool,
-    /// Nobody starts it before.
+    /// The server is not started before this time.
     pub back_at: u64,
-    /// What its log was, as its backup has it: it ends with this.
+    /// The backup of the log: its last zxid and its files.
     pub log_copy: Option<(Zxid, BTreeMap<String, Vec<u8>>)>,
     /// It has refused its leader, and the operator is about to discard its data.
     pub is_refusing: bool,
-    /// The operator leaves it alone.
+    /// The operator does not restart it.
     pub is_kept_down: bool,
-    /// Its disk takes so many times as long.
+    /// The factor by which its disk is slowed down.
     pub disk_slowness: u64,
     pub down_since: u64,
-    /// The ensemble's configurations as its files have them: the one that holds, and a newer one that is proposed. `None` before
-    /// the first change.
+    /// The configurations in its files: the committed one, and a newer proposed one. `None` before the first change.
     pub configurations: Option<Configurations>,
 }
 
@@ -117,7 +119,7 @@ impl Server {
         }
     }
 
-    /// What it is at present; `None` without a process.
+    /// The server's current role, or `None` without a process.
     pub fn standing(&self) -> Option<Standing> {
         Some(self.process.as_ref()?.shards[0].standing)
     }
@@ -128,17 +130,17 @@ impl Server {
     }
 }
 
-/// See the file's page.
+/// See the module documentation.
 pub struct Process {
     pub replica: Replica,
     pub inbox: VecDeque<Event>,
     pub is_replica_due: bool,
     next_tick: Instant,
-    /// When a turn is due for the replica's own timer.
+    /// When the replica's timer fires next.
     timer_at: Option<Instant>,
     /// For [`Sabotage::EpochBeforeHistory`].
     pub withheld: Vec<Batch>,
-    /// Taken out only while the log is read again behind a cut.
+    /// `None` only while the log is reloaded after a truncation.
     core: Option<LogCore>,
     pub disk: SimDisk,
     commands: VecDeque<LogWork>,
@@ -153,21 +155,21 @@ pub struct Process {
     pub is_listening: bool,
     pub next_link: u32,
     pub links: BTreeMap<LinkId, StreamId>,
-    /// Those that are to get a part of the log which is not read yet.
+    /// Links that are waiting for a part of the log to be read.
     pub reading: BTreeSet<LinkId>,
     pub dials: BTreeMap<DialId, Option<StreamId>>,
     /// Records that went to the log since the last snapshot.
     pub logged_since_snapshot: u64,
-    /// Whether its log has said that the disk is full.
+    /// Whether the log has reported that the disk is full.
     pub is_full: bool,
-    /// Whether it has ever said so: then it keeps nothing for learners any more.
+    /// Whether the disk has ever been full. The process then no longer keeps history for learners.
     pub was_full: bool,
-    /// What the disk was asked to save as currentEpoch and has not answered, and what it has saved last.
+    /// The unconfirmed writes of currentEpoch. The next field is the last saved value.
     saving: VecDeque<Option<Epoch>>,
     current: Option<Epoch>,
 }
 
-/// A record of the past.
+/// Encodes a record that predates the run.
 fn record(zxid: Zxid, op: OpCode, txn: Txn<'_>) -> Vec<u8> {
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: WallTime(0), op };
     let mut bytes = Vec::new();
@@ -175,7 +177,7 @@ fn record(zxid: Zxid, op: OpCode, txn: Txn<'_>) -> Vec<u8> {
     bytes
 }
 
-/// What the log thread is given, in order.
+/// An item in the log thread's queue.
 enum LogWork {
     Core(Command),
     Save(Configurations),
@@ -210,7 +212,7 @@ impl World {
         }
     }
 
-    /// What all disks hold before anything happens, if the ensemble has a past: one transaction of the first epoch.
+    /// Writes the initial content of all disks, if the ensemble has a past: one transaction of the first epoch.
     pub fn remember(&mut self) {
         if let Some(grown) = self.plan.grown {
             let records = (1..=grown.records).map(|counter| {
@@ -230,7 +232,7 @@ impl World {
         }
     }
 
-    /// What one disk holds before anything happens; a server that stood alone has no epoch.
+    /// Writes the initial content of one disk. A formerly standalone server has no epoch.
     fn write_past(&mut self, server: usize, records: &[(Zxid, Vec<u8>)], epoch: Option<Epoch>) {
         let mut disk = self.servers[server].device.clone();
         let empty = recovery::recover(&mut disk, &self.recovery_options(), &mut |_| {}).expect("an empty disk");
@@ -329,7 +331,7 @@ impl World {
         self.trace(|| format!("server {server} does not start: {error}"));
         let is_disk = matches!(error, StorageError::Disk(_));
         if self.servers[server].is_rotten && !is_disk {
-            // Noticed: the operator wipes it, and the others bring it back.
+            // The corruption was detected. The operator wipes the server, which then recovers from the others.
             self.servers[server].is_rotten = false;
             self.wipe(server);
         } else if !is_disk {
@@ -361,7 +363,7 @@ impl World {
             records.extend(segment.records().map(|record| Logged::new(record.zxid, record.payload)));
         }
         if recovered.log.repairs.behind_snapshot.is_some() {
-            // The log goes on behind the snapshot. What it has is void.
+            // The log continues after the snapshot, and its old records are discarded.
             (base, records) = (zxid, Vec::new());
         }
         let first_kept = recovered.history.first().map(|(zxid, _)| *zxid);
@@ -370,7 +372,7 @@ impl World {
             index.checked_sub(1).map_or(base, |index| records[index].zxid)
         });
         let log_id = self.random.next();
-        // Makes what was read durable, too: a start that fails here promises nothing (seed 316441).
+        // Also syncs the recovered records, so a start that fails here guarantees nothing (seed 316441).
         let core = LogCore::open(disk, self.storage_options(), &recovered.log, log_id)?;
         let is_rotten = std::mem::take(&mut self.servers[server].is_rotten);
         let verdict = self.ledger.recovered(server, base, records, is_rotten);
@@ -383,7 +385,7 @@ impl World {
         }
         let tick = self.plan.tick_ms as i32;
         let pipeline_options = pipeline::Options {
-            // Doubles ask for less than clients do.
+            // Doubles request shorter timeouts than clients.
             session_timeout_min_ms: if self.plan.doubles > 0 { 1 } else { 2 * tick },
             session_timeout_max_ms: 20 * tick,
             txn_bytes_max: RECORD_LEN_MAX - 4096,
@@ -409,7 +411,7 @@ impl World {
             return Ok((core, Replica::new(options, pipeline, now)));
         }
         let records = recovered.history;
-        // Everything behind the record before the first is there; where the log has none the snapshot is the base.
+        // The history starts after the predecessor of its first record, or at the snapshot if the log is empty.
         let base = match records.first() {
             None => zxid,
             Some((first, _)) => before_first.unwrap_or(Zxid(first.0 - 1)),
@@ -424,8 +426,8 @@ impl World {
         Ok((core, Replica::join(options, ensemble, pipeline, epochs, history, now)))
     }
 
-    /// Whether the process that starts uses keys for sessions' passwords. In some runs half of them do not, as if servers were replaced by
-    /// Apache's and back.
+    /// Whether the starting process derives session passwords from keys. In some runs half of the processes do not, as
+    /// if servers were switched to Apache ZooKeeper and back.
     fn uses_session_keys(&self, server: usize) -> bool {
         let seed = self.plan.seed ^ 0x5e55;
         let is_mixed = Random::new(seed).one_in(4);
@@ -434,7 +436,7 @@ impl World {
         !is_apache && !crate::kept::is_early(self.plan.seed)
     }
 
-    /// A process ends.
+    /// Crashes a server's process.
     pub fn crash(&mut self, server: usize, crash: Crash) {
         let seed = self.random.next();
         let own = &mut self.servers[server];
@@ -467,7 +469,7 @@ impl World {
         self.start_later(server);
     }
 
-    /// One more step of a process is done: true if it was the last.
+    /// Counts one step of a process. Returns true if the process crashed at this step.
     pub fn is_last_step(&mut self, server: usize) -> bool {
         let own = &mut self.servers[server];
         if own.process.is_none() {
@@ -491,7 +493,7 @@ impl World {
         self.servers[server].process.as_mut()
     }
 
-    /// Something for the replica, which takes it in its next turn.
+    /// Queues an event for the replica's next turn.
     pub fn tell_replica(&mut self, server: usize, event: Event) {
         let life = self.servers[server].life;
         let Some(process) = self.process(server) else { return };
@@ -529,12 +531,12 @@ impl World {
         }
     }
 
-    /// How long it takes a thread to hear of something.
+    /// The wake-up latency of a thread.
     fn wake_up(&mut self) -> u64 {
         if self.random.one_in(100) { self.random.between(100, 20_000) } else { self.random.between(1, 100) }
     }
 
-    /// The replica's clock strikes.
+    /// Delivers a tick to the replica.
     pub fn tick(&mut self, server: usize) {
         let life = self.servers[server].life;
         self.ask_operator(server);
@@ -548,7 +550,7 @@ impl World {
         self.at(period, Due::Tick { server, life });
     }
 
-    /// The shards' clocks strike.
+    /// Delivers a tick to the shards.
     pub fn shard_tick(&mut self, server: usize) {
         let life = self.servers[server].life;
         let (now, tick_ms) = (self.servers[server].clock.now(self.now).instant, self.plan.tick_ms);
@@ -561,7 +563,7 @@ impl World {
         self.at(period, Due::ShardTick { server, life });
     }
 
-    /// The replica takes what has come, and what comes of it is done.
+    /// Lets the replica process its queued events, and performs the resulting actions.
     pub fn replica_turn(&mut self, server: usize) {
         let now = self.servers[server].clock.now(self.now);
         let tick = std::time::Duration::from_millis(u64::from((self.plan.tick_ms / 4).clamp(20, 500)));
@@ -592,7 +594,7 @@ impl World {
         let Some(process) = self.process(server) else { return };
         process.replica.settle(now);
         let actions: Vec<Action> = std::iter::from_fn(|| process.replica.poll_action()).collect();
-        // A turn may show a record before it logs it: the observer has to know its bytes by then.
+        // A turn may publish a record before logging it, so the ledger must learn the record's bytes first.
         for action in &actions {
             if let Action::Log(Command::Append(batch)) = action {
                 for (zxid, bytes) in batch.iter() {
@@ -611,7 +613,7 @@ impl World {
         self.set_timer(server);
     }
 
-    /// The replica's next turn is no later than it asks for.
+    /// Schedules the replica's next turn no later than its deadline.
     fn set_timer(&mut self, server: usize) {
         let life = self.servers[server].life;
         let clock = self.servers[server].clock;
@@ -670,7 +672,8 @@ impl World {
         match command {
             Command::Append(batch) => {
                 self.note(10, batch.last().0 as u64);
-                // What comes while it catches up may be any number, and the snapshot behind it comes with the next write.
+                // Do not count catch-up records: their number is unbounded, and the snapshot comes only with the next
+                // write.
                 let is_serving = self.servers[server].is_serving();
                 if let Some(process) = self.process(server).filter(|_| is_serving) {
                     process.logged_since_snapshot += u64::from(batch.records());
@@ -724,7 +727,7 @@ impl World {
         self.command(server, command);
     }
 
-    /// What clients are about to see.
+    /// Checks the state that clients are about to see.
     fn look_at(&mut self, server: usize, message: &ToShard) {
         match message {
             ToShard::Published(published) => {
@@ -758,7 +761,7 @@ impl World {
         }
     }
 
-    /// An epoch has one leader (ZAB's `Leadership`): what it is, is what its disk holds as currentEpoch.
+    /// Checks that each epoch has one leader (ZAB's `Leadership`). A leader's epoch is the currentEpoch on its disk.
     fn leads(&mut self, server: usize) {
         let life = self.servers[server].life;
         let Some(epoch) = self.process(server).and_then(|process| process.current) else { return };
@@ -779,7 +782,7 @@ impl World {
         }
     }
 
-    /// The log thread takes its commands.
+    /// Lets the log thread process its commands.
     pub fn log_turn(&mut self, server: usize) {
         let Some(process) = self.process(server) else { return };
         process.is_log_due = false;
@@ -799,7 +802,7 @@ impl World {
         self.log_steps(server);
     }
 
-    /// The log core does what needs no completion.
+    /// Runs the log core until it has to wait for a completion.
     fn log_steps(&mut self, server: usize) {
         loop {
             if self.is_last_step(server) {
@@ -824,7 +827,7 @@ impl World {
         }
     }
 
-    /// The disk completes something, if there was anything.
+    /// Completes pending disk operations, if there are any.
     pub fn disk_turn(&mut self, server: usize) {
         let mut completions = Vec::new();
         let Some(process) = self.process(server) else { return };
@@ -856,7 +859,7 @@ impl World {
                     self.note(13, through.0 as u64);
                 }
                 Report::Room { ref mut admit_through, full } => {
-                    // On a full disk no snapshot can be written: what comes behind it counts (seed 324954).
+                    // A full disk prevents snapshots, so count only the records logged afterwards (seed 324954).
                     if full || process.is_full {
                         process.logged_since_snapshot = 0;
                     }
@@ -914,7 +917,7 @@ impl World {
         }
     }
 
-    /// Reads the log again behind a cut.
+    /// Reloads the log after a truncation.
     fn reload(&mut self, server: usize) -> Result<(), StorageError> {
         let options = self.recovery_options();
         let Some(process) = self.process(server) else { return Ok(()) };
@@ -928,7 +931,7 @@ impl World {
     fn disk_failed(&mut self, server: usize, error: &StorageError) {
         self.trace(|| format!("server {server}: {error}"));
         self.figures.disk_failures += 1;
-        // Whether what was not synced is there afterwards is the kernel's to decide.
+        // The kernel decides whether unsynced data survives.
         let crash = if self.random.one_in(2) { Crash::Kill } else { Crash::PowerCut };
         self.crash(server, crash);
     }
@@ -945,7 +948,7 @@ impl World {
         self.end_shard_turn(server, shard);
     }
 
-    /// What a shard's turn has brought goes out: to the replica, and to the clients.
+    /// Sends the output of a shard's turn to the replica and to the clients.
     pub fn end_shard_turn(&mut self, server: usize, shard: usize) {
         let life = self.servers[server].life;
         let Some(process) = self.process(server) else { return };

@@ -1,10 +1,10 @@
-//! A shard without its sockets: what `src/server/shard` does with clients' frames and with what the replica tells it, call for call
-//! (`request.rs`, `handshake.rs`, `publish.rs`, and the ticker and `stand` of `mod.rs` there). Whoever changes the order of
-//! things in one of them has to change it in the other.
+//! A shard without sockets. It mirrors, call for call, how `src/server/shard` handles client frames and replica
+//! messages (`request.rs`, `handshake.rs`, `publish.rs`, and the ticker and `stand` in `mod.rs`). If you change the
+//! order of operations there or here, change it in both places.
 //!
-//! What is left out has no part in the order: statistics, four-letter words, authentication, bounds on what a client may send; and
-//! that a shard takes what the replica has sent before it answers (`catch_up`), which makes what is read only newer. The lease
-//! (`lease.rs`) is in [`World::take_frames`](crate::world::World::take_frames).
+//! It omits the parts that do not affect ordering: statistics, four-letter commands, authentication and limits on
+//! client input. It also omits `catch_up`, which processes the replica's messages before a response and only makes
+//! reads newer. The lease (`lease.rs`) is in [`World::take_frames`](crate::world::World::take_frames).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -52,7 +52,7 @@ struct Connection {
     identities: Arc<[Id<'static>]>,
     queue: VecDeque<Queued>,
     out: Vec<u8>,
-    /// Closed without another word.
+    /// The connection is closed without sending anything more.
     is_given_up: bool,
     heard: Instant,
     heard_told: Instant,
@@ -72,14 +72,14 @@ impl Connection {
     }
 }
 
-/// What a shard has for a client at the end of a turn.
+/// A shard's output for one client at the end of a turn.
 pub struct Said {
     pub stream: StreamId,
     pub session: SessionId,
-    /// The bytes are the answer to its handshake.
+    /// The bytes are the handshake response.
     pub is_greeting: bool,
     pub bytes: Vec<u8>,
-    /// Close behind it.
+    /// Close the connection after these bytes.
     pub is_last: bool,
 }
 
@@ -97,11 +97,11 @@ pub struct Shard {
     pub tells_late: bool,
     /// For [`crate::plan::Sabotage::DeafShard`].
     pub is_deaf: bool,
-    /// Events that are told late.
+    /// Watch events that the sabotage delays.
     late: Vec<(u32, Vec<u8>)>,
-    /// Until when it may answer, as far as it knows.
+    /// The end of the lease, as far as this shard knows.
     pub lease: Instant,
-    /// It says nothing until the lease is renewed.
+    /// The shard sends nothing until the lease is renewed.
     pub is_silent: bool,
     /// Clients' frames that wait for the lease to be renewed.
     pub held: VecDeque<(StreamId, Vec<u8>)>,
@@ -162,7 +162,7 @@ impl Shard {
         self.connections.values().find(|connection| connection.stream == stream).map(|connection| connection.id.slot)
     }
 
-    /// The client's end is gone.
+    /// Handles a connection that the client has closed.
     pub fn closed(&mut self, stream: StreamId) {
         if let Some(slot) = self.slot_of(stream) {
             self.remove(slot);
@@ -177,20 +177,20 @@ impl Shard {
         }
     }
 
-    /// Bytes of a client have come.
+    /// Records that bytes have arrived from a client.
     pub fn heard(&mut self, stream: StreamId, now: Instant) {
         if let Some(slot) = self.slot_of(stream) {
             self.connections.get_mut(&slot).expect("it was found just now").heard = now;
         }
     }
 
-    /// A frame of a client, without its length.
+    /// Handles a client's frame, given without its length prefix.
     pub fn frame(&mut self, stream: StreamId, frame: &[u8]) {
         let Some(slot) = self.slot_of(stream) else { return };
         let connection = self.connections.get_mut(&slot).expect("it was found just now");
         match connection.stage {
             Stage::New => self.handshake(slot, frame),
-            // A client sends its first requests behind its handshake's answer.
+            // A client sends its first requests only after the handshake response.
             Stage::Connecting | Stage::Ending => {}
             Stage::Open => self.request(slot, frame),
             Stage::Left(_) if ends_session(frame) => self.request(slot, frame),
@@ -258,7 +258,7 @@ impl Shard {
         }));
     }
 
-    /// What the replica says. Questions are never asked here, and a stop is the process's.
+    /// Handles a message from the replica. The simulator sends no queries, and handles stops at the process level.
     pub fn hear(&mut self, message: ToShard, now: Instant) {
         match message {
             ToShard::Published(published) => self.publish(&published),
@@ -274,7 +274,7 @@ impl Shard {
         for segment in &published.segments {
             self.take_segment(segment);
         }
-        // Only filled by hand.
+        // Only a sabotage fills this list.
         for (slot, frame) in std::mem::take(&mut self.late) {
             if let Some(connection) = self.connections.get_mut(&slot) {
                 connection.out.extend_from_slice(&frame);
@@ -321,7 +321,7 @@ impl Shard {
         match &reply.kind {
             ReplyKind::Opened { session, timeout_ms, password } => self.opened(id, *session, *timeout_ms, *password),
             ReplyKind::Refused => self.refused(id),
-            // One that ends a request has to come, or later answers would be taken for its own.
+            // A close that ends a request must happen, or the client would match later responses to that request.
             ReplyKind::Close if self.is_deaf && self.is_idle(id) => {}
             ReplyKind::Close => self.close_in_order(id),
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
@@ -430,7 +430,7 @@ impl Shard {
         }
     }
 
-    /// Several times a tick.
+    /// Called several times per tick.
     pub fn tick(&mut self, now: Instant, tick_ms: u32) {
         let held: Vec<StreamId> = self.held.iter().map(|(stream, _)| *stream).collect();
         held.into_iter().for_each(|stream| self.heard(stream, now));
@@ -444,7 +444,7 @@ impl Shard {
         }
     }
 
-    /// The connections of a member in office that sessions have, or had before they moved.
+    /// On a serving member: the connections that have a session, or had one before it moved.
     pub fn sessions(&self) -> impl Iterator<Item = (StreamId, SessionId)> {
         let is_member = matches!(self.standing, Standing::Leading | Standing::Following | Standing::Observing);
         let open = self.connections.values().filter(move |connection| {
@@ -455,7 +455,7 @@ impl Shard {
         open.map(|connection| (connection.stream, connection.session))
     }
 
-    /// What a turn has brought for the clients.
+    /// Takes this turn's output for the clients.
     pub fn end_turn(&mut self) -> Vec<Said> {
         let mut said = Vec::new();
         let mut over = Vec::new();

@@ -1,6 +1,6 @@
-//! The world of one run: virtual time, what is due in it, and all that lives there. Nothing in it knows real time, threads, files or
-//! chance other than the seed's, and everything that is walked through is ordered: so the same seed gives the same run, which the
-//! hash over all events shows.
+//! The state of one run: virtual time, scheduled events, servers and clients. It uses no real time, threads or files,
+//! and no randomness other than the seed's. All iteration is ordered. So the same seed gives the same run, which a hash
+//! over all events verifies.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::queue::Queue;
 use crate::random::{Random, mix};
 use crate::server::Server;
 
-/// What is due at some moment.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub enum Due {
     Start {
@@ -49,7 +49,7 @@ pub enum Due {
         server: usize,
         life: Life,
     },
-    /// The newest vote on its way from one to another arrives.
+    /// The newest vote from one server arrives at another.
     Vote {
         from: usize,
         to: usize,
@@ -61,7 +61,7 @@ pub enum Due {
         target: ServerId,
         attempt: u32,
     },
-    /// What a leader has sent to a learner has left.
+    /// The data that a leader queued for a learner has been sent.
     Sent {
         server: usize,
         life: Life,
@@ -80,7 +80,7 @@ pub enum Due {
         stream: StreamId,
         side: usize,
     },
-    /// This side of a stream learns that it is over.
+    /// This side learns that the stream is closed.
     Closed {
         stream: StreamId,
         side: usize,
@@ -95,7 +95,7 @@ pub enum Due {
     Fault,
     /// A fault is over.
     Mend(Mend),
-    /// What was withheld goes on ([`crate::sabotage`]).
+    /// Withheld batches are released ([`crate::sabotage`]).
     Release {
         server: usize,
         life: Life,
@@ -114,11 +114,11 @@ pub enum Mend {
     EmptyDisk {
         server: usize,
     },
-    /// A server that is down may rot, and is started.
+    /// A stopped server may have a file corrupted, and is then started.
     Rot {
         server: usize,
     },
-    /// A server goes down for so long.
+    /// A server goes down for the given time.
     Away {
         server: usize,
         long: u64,
@@ -136,7 +136,7 @@ pub enum Mend {
 }
 
 impl Due {
-    /// Whose process it happens to, and in which life.
+    /// The server process that this event belongs to, if any.
     fn process(&self, network: &Network) -> Option<(usize, Life)> {
         match *self {
             Self::Replica { server, life }
@@ -179,7 +179,7 @@ impl Due {
     }
 }
 
-/// What a run was, for the summary.
+/// A run's statistics, for the summary.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     pub events: u64,
@@ -190,11 +190,11 @@ pub struct Figures {
     pub wiped: u64,
     /// Logs that were replaced by an older copy.
     pub restored: u64,
-    /// Members that refused a leader without their data.
+    /// Members that refused a leader because it lacked their data.
     pub refused: u64,
     pub truncations: u64,
     pub installs: u64,
-    /// Learners that were sent a part of the log from the disk, and those for which it could not be read.
+    /// Learners that were sent a part of the log from disk. The next field counts the failed reads.
     pub logs_sent: u64,
     pub logs_unread: u64,
     /// Leaders that were established.
@@ -203,9 +203,9 @@ pub struct Figures {
     pub writes: u64,
     pub requests: u64,
     pub sessions_lost: u64,
-    /// Configurations that came to hold, beside the first.
+    /// Configurations that took effect, excluding the first.
     pub reconfigured: u64,
-    /// Requests in the search for a linear order, and znodes for which it took too long.
+    /// Requests checked for linearizability. The next field counts the znodes whose check hit the step limit.
     pub linear: u64,
     pub undecided: u64,
     /// Virtual microseconds.
@@ -245,7 +245,7 @@ pub struct World {
     moment: u64,
     queue: Queue<Due>,
     pub random: Random,
-    /// Where reconfigurations are cut.
+    /// The generator that decides where reconfigurations are interrupted.
     pub cuts: Random,
     pub servers: Vec<Server>,
     pub network: Network,
@@ -256,13 +256,13 @@ pub struct World {
     pub hash: u64,
     pub violation: Option<String>,
     pub figures: Figures,
-    /// Faults strike.
+    /// Whether faults are being injected.
     pub is_faulty: bool,
-    /// Who has led an epoch, in which life.
+    /// The server process that led each epoch.
     pub leaders: BTreeMap<Epoch, (usize, Life)>,
 }
 
-/// So many things happen at one moment at the very most; beyond it some timer is always due, and time would never pass.
+/// The limit of events at one instant. Exceeding it means that some timer is always due, so time would never advance.
 const STEPS_AT_ONCE_MAX: u32 = 1_000_000;
 
 impl World {
@@ -324,14 +324,14 @@ impl World {
         world
     }
 
-    /// Something is due so many microseconds from now.
+    /// Schedules an event `delay` microseconds from now.
     pub fn at(&mut self, delay: u64, due: Due) {
         self.moment += 1;
         self.queue.insert((self.now + delay, self.moment), due);
     }
 
     /// Sets the end of a server's pause. If that shortens the pause, the postponed events move, too. Otherwise the
-    /// process would handle new events while its timers still stand still (seed 40719).
+    /// process would handle new events while its timers are still suspended (seed 40719).
     pub fn pause_until(&mut self, server: usize, until: u64) {
         let before = std::mem::replace(&mut self.servers[server].paused_until, until);
         if until < before {
@@ -348,7 +348,7 @@ impl World {
         }
     }
 
-    /// One more word for the hash.
+    /// Adds a value to the run's hash.
     pub fn note(&mut self, kind: u64, what: u64) {
         self.hash = mix(self.hash ^ mix(kind) ^ what);
     }
@@ -359,7 +359,8 @@ impl World {
         }
     }
 
-    /// Lets time pass until it is so, or so many microseconds have passed, or something is wrong. Whether it is so.
+    /// Runs until the condition holds, `bound` microseconds have passed, or a check fails. Returns whether the
+    /// condition holds.
     pub fn run_until(&mut self, bound: u64, mut is_so: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now + bound;
         let mut look = self.now;
@@ -383,7 +384,7 @@ impl World {
         false
     }
 
-    /// The next thing that is due until `end`. False if there is none.
+    /// Processes the next event that is due by `end`. Returns false if there is none.
     fn step(&mut self, end: u64) -> bool {
         let Some(((at, moment), due)) = self.queue.pop_until(end) else {
             self.now = end;
@@ -439,15 +440,15 @@ impl World {
         if self.random.per_mille(self.plan.slow_per_mille) { latency + self.random.below(300_000) } else { latency }
     }
 
-    /// Bytes from one side of a stream to the other.
+    /// Sends bytes from one side of a stream to the other.
     pub fn send(&mut self, stream: StreamId, side: usize, bytes: Vec<u8>) {
         let Some(own) = self.network.streams.get(&stream).filter(|own| own.is_open[side]) else { return };
         if own.is_dead {
-            // The other end is gone, and now we hear of it.
+            // The peer is gone, and the sender now learns of it.
             let delay = self.latency();
             return self.at(delay, Due::Closed { stream, side });
         }
-        // What is changed by hand on its way has to be whole packets.
+        // Sabotages can only tamper with whole packets.
         let is_cut =
             self.plan.sabotage.is_none() && !own.ends.iter().any(|end| matches!(end, End::Client(_) | End::Double(_)));
         let mut rest = &bytes[..];
@@ -472,7 +473,7 @@ impl World {
         self.at(delay, Due::Piece { stream, side });
     }
 
-    /// A side ends a stream behind what it has sent. It hears nothing more.
+    /// Closes one side of a stream after the data that it has sent. That side receives nothing more.
     pub fn close(&mut self, stream: StreamId, side: usize) {
         let Some(own) = self.network.streams.get_mut(&stream).filter(|own| own.is_open[side]) else { return };
         own.is_open[side] = false;
@@ -482,7 +483,7 @@ impl World {
         self.network.tidy(stream);
     }
 
-    /// A side is gone without a word.
+    /// Drops one side of a stream without notifying the peer.
     pub fn vanish(&mut self, stream: StreamId, side: usize) {
         let Some(own) = self.network.streams.get_mut(&stream) else { return };
         own.is_open[side] = false;
@@ -490,7 +491,7 @@ impl World {
         self.network.tidy(stream);
     }
 
-    /// A stream is cut in the middle; each side hears of it some time, or when it sends.
+    /// Breaks a stream. Each side notices after a random delay, or when it sends.
     pub fn cut(&mut self, stream: StreamId) {
         let Some(own) = self.network.streams.get_mut(&stream) else { return };
         own.is_dead = true;
@@ -518,7 +519,7 @@ impl World {
         let own = self.network.streams.get_mut(&stream).expect("it was there just now");
         let Some(piece) = own.pipes[side].pieces.pop_front() else { return };
         if !own.is_open[1 - side] {
-            // Nobody is there: the sender is told so.
+            // The receiver is gone, so notify the sender.
             own.pipes[side].pieces.clear();
             if own.is_open[side] {
                 let delay = self.latency();
@@ -554,13 +555,13 @@ impl World {
         }
     }
 
-    /// A side learns that the stream is over.
+    /// Tells one side that the stream is closed.
     fn closed(&mut self, stream: StreamId, side: usize) {
         let Some(own) = self.network.streams.get_mut(&stream).filter(|own| own.is_open[side]) else { return };
         own.is_open[side] = false;
         own.pipes[side].pieces.clear();
         let end = own.ends[side];
-        // What the other side still sends meets nobody, which tells it.
+        // The peer learns of the close when its next data finds no receiver.
         self.network.tidy(stream);
         match end {
             End::Client(client) => {
@@ -654,7 +655,7 @@ impl World {
         let server = self.random.index(self.servers.len());
         let (here, there) = (self.servers.len() + client, server);
         let own = &self.servers[server];
-        // Whoever is paused still has a kernel that takes connections.
+        // The kernel still accepts connections for a paused process.
         if own.process.is_none() || !self.network.can_connect(here, there) {
             return;
         }

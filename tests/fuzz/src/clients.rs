@@ -1,5 +1,6 @@
-//! Clients that send whatever they like, against what must hold all the same: answers are well formed, a record is logged if
-//! and only if a zxid was consumed, and the records replay into another tree to the same digest and the same znodes.
+//! Simulates clients that send arbitrary bytes, and checks three invariants. Responses are well formed. A record is
+//! logged if and only if a zxid was consumed. Replaying the records into another tree gives the same digest and the
+//! same znodes.
 //!
 //! ```text
 //! input:  u8 options | steps
@@ -36,11 +37,11 @@ use zoo_server::wire::watch_event::{decode_event, put_event_frame};
 pub const EXTENDED_TYPES: u8 = 1;
 /// Options: quotas are enforced.
 pub const ENFORCE_QUOTA: u8 = 2;
-/// Options: nobody is refused anything.
+/// Options: ACL checks are skipped.
 pub const SKIP_ACL: u8 = 4;
-/// Options: `reconfig` is not switched off.
+/// Options: `reconfig` is enabled.
 pub const RECONFIG: u8 = 8;
-/// Options: TTL znodes are those of 3.5.3.
+/// Options: TTL znodes use the format of 3.5.3.
 pub const EMULATE_353: u8 = 16;
 
 /// Steps: time goes by.
@@ -55,10 +56,10 @@ const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 const NOW: WallTime = WallTime(1_700_000_000_000);
 const CONNECTIONS: usize = 4;
 
-/// What a run came to; so that nothing is optimised away, and to see that mutants reach something.
+/// A run's counters. They keep the work from being optimized away, and show that mutated inputs reach real code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tally {
-    /// Answers of success, but pings.
+    /// Successful responses, excluding pings.
     pub done: u64,
     /// Other answers.
     pub refused: u64,
@@ -82,7 +83,7 @@ struct World {
     connections: [Connection; CONNECTIONS],
     owners: u64,
     clock_ms: u64,
-    /// Has another hash seed: nothing of what is logged may depend on it.
+    /// Uses a different hash seed, because no logged record may depend on the seed.
     replica: Tree,
     replica_sessions: BTreeMap<SessionId, i32>,
     last: Zxid,
@@ -159,7 +160,7 @@ impl World {
         Instant(self.clock_ms * 1_000_000)
     }
 
-    /// The connection is gone, and another takes its place.
+    /// Replaces a lost connection with a new one.
     fn lose(&mut self, slot: usize) {
         self.watches.drop_watcher(Watcher(slot as u32));
         self.owners += 1;
@@ -187,7 +188,7 @@ impl World {
         }
     }
 
-    /// Sessions expire, containers and TTL znodes go.
+    /// Advances time, which expires sessions, containers and TTL znodes.
     fn time_goes_by(&mut self) {
         self.clock_ms += 1500;
         let mono = self.mono();
@@ -200,7 +201,7 @@ impl World {
             }
         }
         for path in self.pipeline.container_candidates(self.now()) {
-            // One container's end may be another's beginning as a candidate, but never the other way round.
+            // Deleting one container may make another a candidate, but never disqualifies a candidate.
             let done = self.write_of_our_own(|pipeline, now, sink| pipeline.delete_container(now, &path, sink));
             assert_eq!(done.err, ErrorCode::OK, "{path} was a candidate a moment ago");
         }
@@ -251,7 +252,7 @@ impl World {
                     assert!(check_password(session, password), "a session for the wrong password");
                     let previous =
                         (0..CONNECTIONS).find(|&at| previous_owner == Some(Owner(self.connections[at].owner)));
-                    // Not always at once: what it still sends finds the session moved.
+                    // Sometimes keep the old connection open, so that its requests find the session moved.
                     if let Some(previous) = previous
                         && self.clock_ms.is_multiple_of(2)
                     {
@@ -394,7 +395,7 @@ impl World {
         self.tally.logged += 1;
     }
 
-    /// All that is known must be the same on both sides.
+    /// Checks that the original tree and the replayed tree are identical.
     fn compare(&self) {
         let (view, other) = (self.pipeline.view(), self.replica.view());
         assert_eq!(self.last, self.pipeline.zxid());
@@ -419,7 +420,7 @@ impl World {
         }
     }
 
-    /// Looks at all frames of an answer; the last is the answer itself.
+    /// Checks all frames of the output. The last frame is the response itself.
     fn check_reply(&mut self, mut out: &[u8], xid: Xid, op: OpCode) -> ReplyHeader {
         loop {
             let (frame, rest) = split_frame(out);

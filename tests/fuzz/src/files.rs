@@ -1,13 +1,13 @@
-//! A folder of the storage as a short input, so that mutation hits what matters: blocks are stored without the zeros at
-//! their ends, and checksums are made right again where the input asks for it, since no mutation guesses them.
+//! Encodes a storage folder as a short fuzz input, so that mutations hit significant bytes. Blocks are stored without
+//! trailing zeros. The input can request that checksums be recomputed, because no mutation would guess them.
 //!
 //! ```text
 //! input:  u8 flags | blocks
 //! block:  u16 (bit 15: the file ends here, no zeros behind; bits 0-12: bytes that follow, 4096 at most) | bytes
 //! ```
 //!
-//! A block that begins with a segment's header begins a segment, one with a marker the marker file, one with a snapshot's
-//! header frame a snapshot; each takes its name from what it says of itself, as a careless operator might name it.
+//! A new file starts at each block that begins with a segment header, a marker or a snapshot's header frame. The file
+//! is named after the content of that header, as a careless operator might name it.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,16 @@ use zoo_server::storage::log::marker::MARKER_NAME;
 use zoo_server::storage::snapshot::format::field;
 use zoo_server::storage::snapshot::snapshot_name;
 
-/// Headers get the checksums of what stands in them.
+/// Recompute the checksums of headers.
 pub const MEND_HEADERS: u8 = 1;
-/// Records and sectors do as well, and places and lengths that follow from others.
+/// Also recompute the checksums of records and sectors, and derived offsets and lengths.
 pub const MEND_ALL: u8 = 2;
-/// The rest of the input is the bytes as they are.
+/// The rest of the input is used verbatim.
 pub const RAW: u8 = 4;
 
 const ENDS: u16 = 1 << 15;
 const LEN_MASK: u16 = 0x1fff;
-/// No more than this is made of an input.
+/// The maximum number of bytes that an input expands to.
 const BYTES_MAX: usize = 64 << 10;
 
 const SEGMENT_MAGIC: &[u8] = b"zoosegmt";
@@ -38,7 +38,7 @@ const MARKER_MAGIC: &[u8] = b"zoomarkr";
 const FRAME_MAGIC: &[u8] = b"zfrm";
 const SNAPSHOT_MAGIC: &[u8] = b"zsnp";
 
-/// The files that an input stands for.
+/// Decodes an input into files.
 pub fn folder(input: &[u8]) -> BTreeMap<String, Vec<u8>> {
     let Some((&flags, rest)) = input.split_first() else { return BTreeMap::new() };
     let mut files = split(if flags & RAW != 0 { rest.to_vec() } else { expand(rest) });
@@ -55,7 +55,7 @@ pub fn folder(input: &[u8]) -> BTreeMap<String, Vec<u8>> {
     files.into_iter().collect()
 }
 
-/// An input that stands for these files.
+/// Encodes these files as an input.
 pub fn input<'a>(flags: u8, files: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<u8> {
     let mut input = vec![flags];
     for bytes in files {
@@ -91,7 +91,7 @@ fn expand(mut rest: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Cuts bytes where a block begins a file, and names the files.
+/// Splits the bytes at each block that begins a file, and names the files.
 fn split(bytes: Vec<u8>) -> Vec<(String, Vec<u8>)> {
     let mut files: Vec<(String, Vec<u8>)> = Vec::new();
     for block in bytes.chunks(BLOCK_LEN) {
@@ -117,7 +117,7 @@ fn name_of(block: &[u8]) -> Option<String> {
     is_first.then(|| snapshot_name(Zxid((number(block, field::ZXID, 8) & (u64::MAX >> 1)).cast_signed())))
 }
 
-/// A number of so many bytes; what lies behind the end counts as zero.
+/// Reads a number of `len` bytes. Bytes past the end count as zero.
 fn number(bytes: &[u8], at: usize, len: usize) -> u64 {
     (at..at + len).fold(0, |number, at| number << 8 | u64::from(bytes.get(at).copied().unwrap_or(0)))
 }

@@ -1,4 +1,4 @@
-//! What the fuzz targets run, and what they begin from.
+//! The bodies of the fuzz targets, and their seed inputs.
 //!
 //! [`clients`] and [`requests`] are also compiled into `tests/wire_fuzz.rs`, which needs no nightly.
 
@@ -9,7 +9,7 @@ pub mod storage;
 
 use std::path::PathBuf;
 
-/// Where a target writes its seeds when asked to, instead of fuzzing.
+/// The environment variable that makes a target write its seeds to a folder instead of fuzzing.
 const SEEDS: &str = "ZOO_FUZZ_SEEDS";
 
 /// If `ZOO_FUZZ_SEEDS` names a folder, writes a target's seeds into it and ends the process.

@@ -1,4 +1,4 @@
-//! Scripts of real requests: what fuzzing of clients begins from.
+//! Scripts of valid requests, which are the seeds for fuzzing clients.
 
 use zoo_server::ids::{ServerId, SessionId, Zxid};
 use zoo_server::session::{first_id, password};
@@ -130,7 +130,7 @@ fn first_session() -> SessionId {
     first_id(ServerId(1), WallTime(1_700_000_000_000))
 }
 
-/// Names and scripts, all small.
+/// The seed scripts and their names. All are small.
 pub fn seeds() -> Vec<(String, Vec<u8>)> {
     let mut seeds = Vec::new();
     let mut add = |name: &str, options: u8, write: &dyn Fn(&mut Script)| {

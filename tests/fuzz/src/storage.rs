@@ -1,4 +1,4 @@
-//! Everything that reads a folder's files, over a simulated disk.
+//! Runs all readers of a data folder on a simulated disk.
 
 use zoo_server::ids::{SessionId, Zxid};
 use zoo_server::storage::disk::BlockBuf;
@@ -20,8 +20,8 @@ use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 use crate::files::{MEND_ALL, MEND_HEADERS, folder, input};
 
-/// Scans each segment as the operator's tools do, and the folder as recovery does. Gives a number that depends on what was
-/// found, so that nothing is optimised away.
+/// Scans each segment as the operator's tools do, and the folder as recovery does. Returns a number that depends on the
+/// results, so that nothing is optimized away.
 pub fn log(bytes: &[u8]) -> u64 {
     let files = folder(bytes);
     let mut seen = 0_u64;
@@ -111,7 +111,7 @@ fn written() -> Vec<(String, Vec<u8>)> {
     disk.files().into_iter().filter(|(_, bytes)| !bytes.is_empty()).collect()
 }
 
-/// A snapshot with everything that one can hold.
+/// A snapshot with every kind of record.
 fn rich_snapshot() -> Vec<u8> {
     let mut tree = Tree::new(tree::Options::default());
     let kinds = [CreateKind::Persistent, CreateKind::Ephemeral, CreateKind::Container, CreateKind::Ttl(1000)];
@@ -148,14 +148,14 @@ fn rich_snapshot() -> Vec<u8> {
     bytes
 }
 
-/// Each with every kind of mending.
+/// Encodes the files once for each way of repairing checksums.
 fn with_flags(name: &str, files: &[&Vec<u8>], seeds: &mut Vec<(String, Vec<u8>)>) {
     for flags in [0, MEND_HEADERS, MEND_ALL] {
         seeds.push((format!("{name}.{flags}"), input(flags, files.iter().copied())));
     }
 }
 
-/// What the log's target begins from.
+/// The seeds of the log target.
 pub fn log_seeds() -> Vec<(String, Vec<u8>)> {
     let files = written();
     let mut seeds = Vec::new();
@@ -167,7 +167,7 @@ pub fn log_seeds() -> Vec<(String, Vec<u8>)> {
     seeds
 }
 
-/// What the snapshot's target begins from.
+/// The seeds of the snapshot target.
 pub fn snapshot_seeds() -> Vec<(String, Vec<u8>)> {
     let files = written();
     let mut seeds = Vec::new();

@@ -1,4 +1,4 @@
-//! The log scanner, over whatever stands in a folder of segments. The input is a folder of [`zoo_fuzz::files`].
+//! Fuzzes the log scanner with arbitrary segments. The input is a folder of [`zoo_fuzz::files`].
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

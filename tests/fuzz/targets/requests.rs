@@ -1,4 +1,4 @@
-//! Whatever clients send: handshakes, requests, authentication. The input is a script of [`zoo_fuzz::clients`].
+//! Fuzzes client input: handshakes, requests and authentication. The input is a script of [`zoo_fuzz::clients`].
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! The snapshot reader, up to the tree that comes of it. The input is a folder of [`zoo_fuzz::files`].
+//! Fuzzes the snapshot reader, including building the tree. The input is a folder of [`zoo_fuzz::files`].
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
