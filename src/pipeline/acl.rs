@@ -43,7 +43,7 @@ type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 /// Caches the check results of one request, keyed by ACL address and permissions. The operations of a request mostly
 /// repeat the same check, and a client may have a thousand identities. Allocates nothing for a client with few.
 #[derive(Default)]
-pub(super) struct Verdicts(RefCell<Option<Known>>);
+pub(super) struct Verdicts(RefCell<Option<Box<Known>>>);
 
 struct Known {
     verdicts: BTreeMap<(*const AclEntry, i32), Verdict>,
@@ -78,8 +78,9 @@ impl Verdicts {
             return check(entry, wanted, identities, options);
         }
         let mut known = self.0.borrow_mut();
-        let Known { verdicts, sorted } =
-            known.get_or_insert_with(|| Known { verdicts: BTreeMap::new(), sorted: Sorted::new(identities) });
+        let Known { verdicts, sorted } = known
+            .get_or_insert_with(|| Box::new(Known { verdicts: BTreeMap::new(), sorted: Sorted::new(identities) }))
+            .as_mut();
         let verdict = verdicts
             .entry((Arc::as_ptr(entry), wanted.0))
             .or_insert_with(|| (entry.clone(), sorted.check(entry, wanted, identities, options)));

@@ -170,12 +170,12 @@ impl<'a> Answer<'a> {
             }
             OpCode::EXISTS => {
                 let request = PathWatchRequest::decode(body)?;
-                if request.path.contains('\0') {
-                    return Err(ErrorCode::BAD_ARGUMENTS.into());
-                }
                 let znode = self.find(&request.path);
-                if let Some(znode) = znode {
-                    self.may(znode, Perms::READ)?;
+                match znode {
+                    Some(znode) => self.may(znode, Perms::READ)?,
+                    // The path of a znode never contains this character.
+                    None if request.path.contains('\0') => return Err(ErrorCode::BAD_ARGUMENTS.into()),
+                    None => {}
                 }
                 // Set the watch even if the znode does not exist: it fires on creation.
                 self.leave(&request, WatchKind::Data)?;
@@ -352,6 +352,7 @@ impl<'a> Answer<'a> {
         self.view.acl(znode.acl_id())
     }
 
+    #[inline]
     fn may(&self, znode: &Znode, wanted: Perms) -> Result<(), ErrorCode> {
         self.verdicts.check(self.acl_of(znode), wanted, self.asker.identities, self.options)
     }
