@@ -70,11 +70,22 @@ impl Shard {
             return;
         }
         let mut hearing = Vec::new();
+        // The change whose watchers are in `hearing`, and the number of watches before it.
+        let mut previous: Option<(&Change, usize)> = None;
         for (at, change) in changes.iter().enumerate() {
             if at % AHEAD_MAX == 0 {
                 look_ahead(&changes[at..]);
             }
-            pipeline::fire(&mut self.state.borrow_mut().watches, change, |watcher| hearing.push(watcher));
+            // A repeated change has the same watchers, unless it has used up a watch.
+            let watches = self.state.borrow().watches.len();
+            let is_repeated = |(last, before): (&Change, usize)| {
+                before == watches && last.event == change.event && *last.path == *change.path
+            };
+            if hearing.is_empty() || !previous.is_some_and(is_repeated) {
+                hearing.clear();
+                pipeline::fire(&mut self.state.borrow_mut().watches, change, |watcher| hearing.push(watcher));
+                previous = Some((change, watches));
+            }
             if hearing.is_empty() {
                 continue;
             }
@@ -82,7 +93,6 @@ impl Shard {
                 self.state.borrow_mut().stats.figures.record(measure, hearing.len() as u64);
             }
             self.state.borrow_mut().tell_all(&self.options, fan_out, change, &hearing);
-            hearing.clear();
             self.send_portion();
         }
         self.state.borrow_mut().end_run(&self.options, fan_out);
