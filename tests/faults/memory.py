@@ -5,6 +5,7 @@ import os
 
 from tests.faults.common import OPEN, SESSION_MS, SYSTEM_ERROR, Client, Gone, Op, Skip, case, create_body, new_server, path_watch, wait_for
 from tests.lib.frames import i32, set_watches_body
+from tests.lib.servers import four_letters
 
 GIB = 1 << 30
 CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10}
@@ -101,7 +102,7 @@ def watches_without_end():
 
 @case
 def requests_that_never_end():
-    """1 GiB, and 700 clients that send all but the end of a 1 MB request: some are closed, others are served."""
+    """1 GiB, and 700 clients that send all but the end of a 1 MB request: some are closed, reads go on, and the memory comes back."""
     with new_server(CONFIG | {"maxClientCnxns": 0}, launch=["--limit", "AS", str(GIB), str(GIB)]) as server:
         server.start()
         modest, greedy = Client(server), [Client(server) for _ in range(700)]
@@ -110,9 +111,12 @@ def requests_that_never_end():
             client.socket.send(incomplete)
         wait_for("connections are closed", lambda: "incomplete requests" in server.log())
         assert modest.exists("/")
-        server.check_healthy()
         for client in greedy:
             client.socket.close()
+        # The buffers can fragment the heap so much that the server refuses new data until they are freed.
+        wait_for("the connections are gone", lambda: b"zk_num_alive_connections\t2\n" in four_letters(server.host, server.port, b"mntr"))
+        wait_for("writes are accepted", lambda: modest.create("/later") == 0)
+        server.check_healthy()
 
 
 @case
