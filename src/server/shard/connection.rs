@@ -202,6 +202,8 @@ pub(super) struct Connection {
     pub(super) in_writer: usize,
     /// Bytes of requests that are incomplete, or that wait while the connection is paused.
     read_ahead: usize,
+    /// Its part of [`Load::unfreed`].
+    unfreed: usize,
     /// Bytes in the socket's receive buffer at the last check: see [`Connection::has_unread_news`].
     unread: usize,
     /// Output that is sent before `out`, during a large fan-out of watch events.
@@ -255,6 +257,7 @@ impl Connection {
             held: 0,
             in_writer: 0,
             read_ahead: 0,
+            unfreed: 0,
             unread: 0,
             deferred: None,
             out: Vec::new(),
@@ -381,6 +384,12 @@ impl Connection {
         Some(request)
     }
 
+    /// Records that the reader task has freed its buffer.
+    pub(super) fn note_input_freed(&mut self) {
+        let freed = std::mem::take(&mut self.unfreed);
+        self.load.unfreed.update(|bytes| bytes - freed);
+    }
+
     /// Forgets the pending requests of a connection that gets no more responses.
     pub(super) fn abandon_queue(&mut self) {
         let multis: usize = self.queue.drain(..).filter_map(|request| request.multi_len()).sum();
@@ -454,6 +463,8 @@ impl Connection {
         // The writer drops its data as soon as it runs, because the socket is shut down. Counting that data until then
         // would close other connections needlessly.
         self.in_writer = 0;
+        self.unfreed += self.read_ahead;
+        self.load.unfreed.update(|bytes| bytes + self.read_ahead);
         self.read_ahead = 0;
         self.book_held();
         self.stream.shutdown();
@@ -471,6 +482,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.abandon_queue();
+        self.note_input_freed();
         self.load.book(self.held, 0);
     }
 }

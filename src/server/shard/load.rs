@@ -14,6 +14,8 @@ pub(super) struct Load {
     pub(super) abandoned_multi_bytes: Cell<usize>,
     /// Unsent responses and events, and requests that are incomplete or were read ahead.
     pub(super) held: Cell<usize>,
+    /// Request bytes of closed connections whose tasks have not freed them yet. They are no part of `held`.
+    pub(super) unfreed: Cell<usize>,
     held_max: usize,
     /// The sum of `held` over all shards, and its limit.
     held_by_all: Arc<AtomicUsize>,
@@ -29,6 +31,7 @@ impl Load {
             multi_bytes: Cell::new(0),
             abandoned_multi_bytes: Cell::new(0),
             held: Cell::new(0),
+            unfreed: Cell::new(0),
             held_max,
             held_by_all,
             held_by_all_max,
@@ -44,6 +47,11 @@ impl Load {
     /// connection to be closed.
     pub(super) fn allows_reading_ahead(&self) -> bool {
         self.held.get() < self.held_max / 2
+    }
+
+    /// Whether incomplete requests must not grow until closed connections have freed their buffers.
+    pub(super) fn awaits_freeing(&self) -> bool {
+        self.unfreed.get() > self.held_max / 16
     }
 
     /// Records that a connection's backlog changed from `before` to `now` bytes.

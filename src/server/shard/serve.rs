@@ -80,6 +80,13 @@ impl Shard {
                     turn_end = clock::now() + TURN;
                     continue;
                 }
+                // A closed connection frees its buffer only when its task runs. Until then, hundreds of others could each
+                // read a megabyte.
+                Flow::Read if received.held_bytes() > 0 && self.state.borrow().load.awaits_freeing() => {
+                    yield_now().await;
+                    turn_end = clock::now() + TURN;
+                    continue;
+                }
                 Flow::Read => {}
             }
             received.release();
@@ -217,6 +224,7 @@ impl Shard {
         if let Some(own) = self.state.borrow_mut().connections.get_mut(slot).filter(|own| own.stage == Stage::Ending) {
             // Its requests must not make others wait while its client is slow to read.
             own.abandon_queue();
+            own.note_input_freed();
         }
         let _ = timeout(self.options.drain_timeout, self.output_sent(slot)).await;
         while !self.state.borrow_mut().watches.drop_some(State::watcher(slot), WATCHES_AT_ONCE) {
