@@ -104,7 +104,13 @@ def judge(case, release, other, made, place):
         due = by_apache(case, release, made, place, case.repair)
     if isinstance(due, Refusal) and OWN_FAULT in due.reason:
         return f"served {found}, Apache refuses its own folder: {due.reason}", wrong
-    wrong += differences(due, found)
+    lines = differences(due, found)
+    if case.loses_deletes and version_of(release) <= (3, 9, 3):
+        # These releases ignore such a create. Ours takes its ACL, as later releases do (ZOOKEEPER-4846).
+        acls = [line for line in lines if ": its ACL is " in line]
+        lines = [line for line in lines if line not in acls]
+        result += f"; {len(acls)} ACLs differ (ZOOKEEPER-4846)" if acls else ""
+    wrong += lines
     if isinstance(found, Refusal):
         wrong.append(f"the end of its log:\n{found.log}")
     return result, wrong

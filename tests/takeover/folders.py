@@ -54,6 +54,7 @@ class Case:
     user: int = None
     may_refuse: bool = False        # the case damages what Apache goes on without: a refusal in clear words is right, too
     repair: Callable = None         # Apache refuses the folder, ours need not: then it shows what Apache shows after this repair
+    loses_deletes: bool = False     # so a later create can meet a znode that still exists: see `judge`
     since: tuple = (3, 4)
     quick: bool = True
     long: bool = False
@@ -456,7 +457,7 @@ def newest_snapshot_cut(folder, rng):
     os.truncate(path, os.path.getsize(path) // 2)
 
 
-@case(may_refuse=True, quick=False)
+@case(may_refuse=True, loses_deletes=True, quick=False)
 def missing_log(folder, rng):
     """The log after the only snapshot is missing, later ones are there"""
     snapshots = files(folder, "snapshot")
