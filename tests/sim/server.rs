@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use zoo_server::ids::{Epoch, SessionId, Zxid};
+use zoo_server::ids::{Epoch, HistoryId, SessionId, Zxid};
 use zoo_server::pipeline::{self, Pipeline};
 use zoo_server::replica::Replica;
 use zoo_server::replica::event::{Action, DialId, Event, LinkId, Options};
@@ -420,6 +420,9 @@ impl World {
         let mut ensemble = ensemble::options(&self.plan, server);
         (ensemble.membership, ensemble.last_seen) = self.files(server);
         let mut epochs = recovered.epochs;
+        if self.sabotages(Sabotage::ForgottenOrigin) {
+            epochs.history = HistoryId::of_existing_data(0);
+        }
         if self.sabotages(Sabotage::ForgottenOrigin) && zxid > Zxid::ZERO && epochs.current == Epoch(0) {
             (epochs.accepted, epochs.current) = (epochs.accepted.max(Epoch(1)), Epoch(1));
         }
