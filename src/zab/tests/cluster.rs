@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::random::Random;
 use super::records::{Txn, record, through_wire, txn};
-use crate::ids::{Epoch, ServerId, SessionId, Zxid};
+use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::op::OpCode;
@@ -197,7 +197,8 @@ impl Cluster {
         } else {
             Arc::clone(&self.membership)
         };
-        let options = Options::new(id, membership);
+        // Without a history id, learners would answer many truncations with a request for a snapshot.
+        let options = Options { history: HistoryId::of_existing_data(0), ..Options::new(id, membership) };
         Options {
             tick_ms: TICK_MS,
             init_limit: 6,

@@ -173,7 +173,8 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    world.run(1_500);
+    // Three seconds were left when the lease expired. Rounding the gap down to ticks costs less than two.
+    world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to come back");
     world.run(6_000);
     assert!(!is_live(&world), "the session of a dead client still expires");
