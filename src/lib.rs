@@ -105,6 +105,8 @@ pub mod config;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod election;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod http;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod ids;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod latency;

@@ -25,18 +25,21 @@ const LAYERS: &[(&str, u8)] = &[
     ("tls", 4),
     ("client", 5),
     ("server", 6),
-    ("config", 7),
-    ("cli", 8),
+    ("http", 7),
+    ("config", 8),
+    ("cli", 9),
 ];
 
 /// Names that only the listed modules may use, so that the simulator can replay the state machines from a seed.
 const CONFINED: &[(&str, &[&str])] = &[
     ("glommio::", &["rt"]),
     ("io_uring::", &["rt"]),
+    ("hyper::", &["http", "cli"]),
+    ("tokio::net", &["http", "cli"]),
     ("std::net::Tcp", &["rt", "client", "cli"]),
     ("std::fs", &["rt", "cli", "config"]),
     // Recovery decodes on several threads and joins them in order: the outcome does not depend on their timing.
-    ("std::thread", &["rt", "client", "server", "cli", "storage"]),
+    ("std::thread", &["rt", "client", "server", "http", "cli", "storage"]),
     ("std::env", &["rt", "cli", "config", "main"]),
     ("Instant::now", &["rt", "client", "cli"]),
     ("SystemTime", &["rt", "client", "cli"]),

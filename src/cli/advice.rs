@@ -5,8 +5,9 @@ use std::io;
 
 use super::failure::Failure;
 use super::summary::folders;
-use super::{EXIT_DATA, EXIT_FAILED};
+use super::{EXIT_ADMIN_PORT, EXIT_DATA, EXIT_FAILED};
 use crate::config::Config;
+use crate::http::{self, Interface};
 use crate::rt::listener::BindError;
 use crate::rt::ring::OpenError;
 use crate::server::node::StartError;
@@ -23,6 +24,22 @@ pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
         StartError::Executor(_) | StartError::Thread(_) => (EXIT_FAILED, None, None),
     };
     Failure::new(code, error, place.as_ref().map(|place| place as &dyn Display), advice.as_deref())
+}
+
+/// Returns the message and exit code for an HTTP interface that failed to start.
+pub(super) fn http_failed(error: &http::StartError) -> Failure {
+    let (code, advice) = match error {
+        http::StartError::Bind(Interface::Admin, BindError::InUse { .. }) => {
+            (EXIT_ADMIN_PORT, Some("set admin.serverPort to a free port, or set admin.enableServer=false"))
+        }
+        http::StartError::Bind(Interface::Metrics, BindError::InUse { .. }) => {
+            (EXIT_FAILED, Some("set metricsProvider.httpPort to a free port"))
+        }
+        http::StartError::Bind(Interface::Admin, error) => (EXIT_ADMIN_PORT, Some(bind(error))),
+        http::StartError::Bind(Interface::Metrics, error) => (EXIT_FAILED, Some(bind(error))),
+        http::StartError::Thread(_) => (EXIT_FAILED, None),
+    };
+    Failure::new(code, error, None, advice)
 }
 
 fn bind(error: &BindError) -> &'static str {

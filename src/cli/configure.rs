@@ -33,10 +33,15 @@ pub(super) fn server_options(config: &Config) -> Result<Options, Failure> {
         now: clock::now(),
         random: [random()?, random()?, random()?],
         environment: machine::environment(),
-        has_ipv6: Path::new("/proc/net/if_inet6").exists(),
+        has_ipv6: has_ipv6(),
     });
     options.fault = fault()?;
     Ok(options)
+}
+
+/// Whether this machine supports IPv6.
+pub(super) fn has_ipv6() -> bool {
+    Path::new("/proc/net/if_inet6").exists()
 }
 
 fn fault() -> Result<Option<Fault>, Failure> {

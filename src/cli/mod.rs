@@ -32,6 +32,8 @@ const EXIT_FAILED: u8 = 1;
 const EXIT_CONFIG: u8 = 2;
 /// The data folder cannot be used. Apache's server uses the same code.
 const EXIT_DATA: u8 = 3;
+/// The admin port cannot be opened. Apache's server uses the same code.
+const EXIT_ADMIN_PORT: u8 = 4;
 
 /// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::args::RunArgs;
-use super::configure::{load, log_notices, server_options};
+use super::configure::{has_ipv6, load, log_notices, server_options};
 use super::failure::Failure;
 use super::logging::{self, complain, say};
-use super::summary::{banner, check_text, folders, json_banner};
+use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::{EXIT_CONFIG, EXIT_FAILED, advice, takeover};
 use crate::admin::version::VERSION;
 use crate::config::{self, Config};
+use crate::http::HttpServer;
 use crate::rt::limits;
 use crate::rt::signal::{self, Signal};
 use crate::server::node::Server;
@@ -22,7 +23,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     end_with_any_panic();
     match start(args) {
         Ok(None) => ExitCode::SUCCESS,
-        Ok(Some((server, banner))) => serve(server, &banner),
+        Ok(Some(Started { server, http: _http, banner })) => serve(server, &banner),
         Err(failure) => {
             failure.complain();
             ExitCode::from(failure.code)
@@ -46,8 +47,15 @@ fn end_with_any_panic() {
     }));
 }
 
-/// Returns the running server and its banner, or `None` with `--check`.
-fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
+/// A running server, its HTTP interfaces and its startup message.
+struct Started {
+    server: Server,
+    http: Option<HttpServer>,
+    banner: String,
+}
+
+/// Starts the server. Returns `None` with `--check`.
+fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
     let config = load(&source, &args.settings)?;
     log_notices(&config);
@@ -58,6 +66,8 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     }
     check_address_space(limits::address_space().map_or(u64::MAX, |limit| limit.soft))?;
     warn_of_exposed_ports(&config);
+    // Health checks need an answer while an import or the recovery runs.
+    let http = HttpServer::start(config.http_options(has_ipv6())).map_err(|error| advice::http_failed(&error))?;
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
     takeover::finish_setting_aside(&config)?;
@@ -80,12 +90,16 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
         target: "server",
         %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION, "server started"
     );
+    if let Some(http) = &http {
+        http.attach(server.inspector());
+    }
+    let urls = http.as_ref().map(http_urls).unwrap_or_default();
     let banner = if logging::is_json() {
-        json_banner(&config, address, secure)
+        json_banner(&config, address, secure, &urls)
     } else {
-        banner(&config, address, secure, server.is_direct())
+        banner(&config, address, secure, server.is_direct(), &urls)
     };
-    Ok(Some((server, banner)))
+    Ok(Some(Started { server, http, banner }))
 }
 
 /// Minimum address space, which includes the space that threads reserve but do not use. With less, the server fails at

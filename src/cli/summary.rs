@@ -5,14 +5,34 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use super::logging;
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
 use crate::config::{self, Config};
+use crate::http::HttpServer;
 
-/// The startup message: listen address, data folder and a command to connect.
-pub(super) fn banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>, is_direct: bool) -> String {
-    let reach = if address.ip().is_unspecified() {
+/// The address at which a local client reaches a listen address.
+fn reachable(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())
     } else {
         address
-    };
+    }
+}
+
+/// The names and URLs of the open HTTP ports.
+pub(super) fn http_urls(http: &HttpServer) -> Vec<(&'static str, String)> {
+    let console = http.admin_url().map(|(scheme, address)| ("console", format!("{scheme}://{}/", reachable(address))));
+    let metrics = http.metrics_address().map(|address| ("metrics", format!("http://{}/metrics", reachable(address))));
+    console.into_iter().chain(metrics).collect()
+}
+
+/// The startup message: listen addresses, data folder and a command to connect.
+pub(super) fn banner(
+    config: &Config,
+    address: SocketAddr,
+    secure: Option<SocketAddr>,
+    is_direct: bool,
+    urls: &[(&'static str, String)],
+) -> String {
+    let reach = reachable(address);
+    let urls: String = urls.iter().map(|(name, url)| format!("{name:<12}{url}\n  ")).collect();
     let place = |address: SocketAddr| {
         if address.ip().is_unspecified() {
             format!("all interfaces, port {}", address.port())
@@ -33,14 +53,19 @@ pub(super) fn banner(config: &Config, address: SocketAddr, secure: Option<Socket
          listens on  {listens}\n  \
          data in     {}{cached}\n  \
          cores       {}\n  \
-         reach it    zoo-server shell {tls}-server {reach}\n",
+         {urls}reach it    zoo-server shell {tls}-server {reach}\n",
         folders(config),
         cores(config)
     )
 }
 
 /// The startup message for `--log-format json`.
-pub(super) fn json_banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>) -> String {
+pub(super) fn json_banner(
+    config: &Config,
+    address: SocketAddr,
+    secure: Option<SocketAddr>,
+    urls: &[(&'static str, String)],
+) -> String {
     let mut fields = vec![
         ("version", VERSION.to_owned()),
         ("address", address.to_string()),
@@ -48,6 +73,7 @@ pub(super) fn json_banner(config: &Config, address: SocketAddr, secure: Option<S
         ("log", config::folder(&config.storage.data_log_dir).display().to_string()),
     ];
     fields.extend(secure.map(|secure| ("secure_address", secure.to_string())));
+    fields.extend_from_slice(urls);
     logging::json_line("INFO", "server started", &fields)
 }
 
@@ -116,25 +142,26 @@ mod tests {
     #[test]
     fn the_banner_says_where_and_how() {
         let config = config(&[("dataDir", "/d"), ("dataLogDir", "/l")]).unwrap();
-        let text = banner(&config, "[::]:2181".parse().unwrap(), None, true);
+        let text = banner(&config, "[::]:2181".parse().unwrap(), None, true, &[("console", "http://h:1/".to_owned())]);
+        assert!(text.contains("\n  console     http://h:1/\n"), "{text}");
         assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
         assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
         assert!(text.contains("cores       replica and log 0, shards 1 2\n"), "{text}");
         assert!(text.ends_with("reach it    zoo-server shell -server 127.0.0.1:2181\n"), "{text}");
         let secure = "10.0.0.1:6".parse().unwrap();
-        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false);
+        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false, &[]);
         assert!(
             text.contains("page cache") && text.contains("listens on  10.0.0.1:5; with TLS 10.0.0.1:6\n"),
             "{text}"
         );
-        let text = banner(&config, secure, Some(secure), true);
+        let text = banner(&config, secure, Some(secure), true, &[]);
         assert!(text.ends_with("shell --cacert CA.pem --cert CLIENT.pem -server 10.0.0.1:6\n"), "{text}");
     }
 
     #[test]
     fn the_banner_is_json_when_the_log_is() {
         let config = config(&[("dataDir", "/d")]).unwrap();
-        let line = json_banner(&config, "10.0.0.1:5".parse().unwrap(), None);
+        let line = json_banner(&config, "10.0.0.1:5".parse().unwrap(), None, &[]);
         let line: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!((line["address"].as_str(), line["data"].as_str()), (Some("10.0.0.1:5"), Some("/d/zoo-1")));
         assert_eq!((line["level"].as_str(), line["message"].as_str()), (Some("INFO"), Some("server started")));

@@ -11,7 +11,7 @@ use crate::ids::ServerId;
 use crate::quorum::{ChangeRules, PeerType};
 use crate::time::Instant;
 use crate::zab::HistoryOptions;
-use crate::{pipeline, replica, server, storage, tree};
+use crate::{http, pipeline, replica, server, storage, tree};
 
 /// Larger than Java's 50, because all clients of a failed server reconnect at once.
 const LISTEN_BACKLOG_DEFAULT: u32 = 1024;
@@ -96,6 +96,22 @@ impl Config {
         }
     }
 
+    /// Builds the options of the HTTP interfaces. `has_ipv6` tells whether this machine supports IPv6.
+    pub fn http_options(&self, has_ipv6: bool) -> http::options::Options {
+        let admin = self.http.admin.as_ref().map(|admin| http::options::AdminPort {
+            address: address(admin.listen, has_ipv6),
+            // As in Apache's server, a member serves without the port, because the quorum may need its vote.
+            is_required: admin.is_port_explicit && self.quorum.is_none(),
+            transport: admin.transport.clone(),
+        });
+        http::options::Options {
+            admin,
+            metrics: self.http.metrics.map(|listen| address(listen, has_ipv6)),
+            command_path: self.http.command_path.clone(),
+            idle_timeout: self.http.idle_timeout,
+        }
+    }
+
     fn auth_options(&self) -> pipeline::auth::Options {
         pipeline::auth::Options {
             skip_acl: self.access.skip_acl,
@@ -176,6 +192,7 @@ impl Config {
             tick_ms: self.session.tick_ms,
             drain_timeout: DRAIN_TIMEOUT,
             words: self.client.four_letter_words.clone(),
+            is_inspected: self.http.is_enabled(),
             about: Arc::new(about),
         }
     }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 
 use super::ensemble::MemberLine;
 use super::error::{ConfigError, ErrorKind};
-use super::settings::Settings;
+use super::settings::{Setting, Settings};
 use crate::quorum::HostPort;
 
 /// An address of this machine.
@@ -73,20 +73,40 @@ pub(super) fn read(settings: &mut Settings) -> Result<(Option<Listen>, Option<Li
                 .at(Some(host.place))),
             };
         };
-        let port = u16::try_from(number).map_err(|_| {
-            let setting = settings.text(port).expect("it was just read");
-            setting.refuse(format!("{number} is not a TCP port"), "use a number from 0 to 65535")
-        })?;
-        let host = match host {
-            None => None,
-            Some(host) => resolve(&host.value).map_err(|problem| {
-                host.refuse(problem, "use an address of this machine, or 0.0.0.0 for all interfaces")
-            })?,
-        };
-        Ok(Some(Listen { host, port }))
+        listen(settings, port, number, host).map(Some)
     };
     let plain = pair(settings, "clientPort", "clientPortAddress")?;
     Ok((plain, pair(settings, "secureClientPort", "secureClientPortAddress")?))
+}
+
+/// Reads an address and a port that both have defaults. The default address is all interfaces.
+pub(super) fn read_with_default(
+    settings: &mut Settings,
+    [address, port]: [&'static str; 2],
+    default_port: u16,
+) -> Result<Listen, ConfigError> {
+    let number = settings.int(port, &format!("use a TCP port, e.g. {default_port}"))?;
+    let host = settings.text(address);
+    listen(settings, port, number.unwrap_or_else(|| default_port.into()), host)
+}
+
+/// Checks the `number` that the key `port` sets, and resolves `host`.
+fn listen(
+    settings: &mut Settings,
+    port: &'static str,
+    number: i32,
+    host: Option<Setting>,
+) -> Result<Listen, ConfigError> {
+    let port = u16::try_from(number).map_err(|_| {
+        let setting = settings.text(port).expect("a default is a valid port");
+        setting.refuse(format!("{number} is not a TCP port"), "use a number from 0 to 65535")
+    })?;
+    let host = match host {
+        None => None,
+        Some(host) => resolve(&host.value)
+            .map_err(|problem| host.refuse(problem, "use an address of this machine, or 0.0.0.0 for all interfaces"))?,
+    };
+    Ok(Listen { host, port })
 }
 
 /// Returns the client address from this server's own `server.N` line. It must not contradict the client address in

@@ -11,6 +11,7 @@ use super::cores::{Cores, Machine};
 use super::ensemble::{MemberLine, is_member_key};
 use super::env_file::Variables;
 use super::error::{ConfigError, ErrorKind, Location};
+use super::http::HttpConfig;
 use super::jvm_flags::Flags;
 use super::members::MemberLines;
 use super::notices::{Notice, NoticeKind, Notices};
@@ -94,6 +95,7 @@ fn read_source(
             add("dataDir", DATA_DIR_DEFAULT);
             add("clientPort", PORT_DEFAULT);
             add("clientPortAddress", "127.0.0.1");
+            add("admin.serverAddress", "127.0.0.1");
         }
         Source::Arguments { port, data_dir, tick_ms, max_client_cnxns } => {
             add("clientPort", &port.to_string());
@@ -159,6 +161,7 @@ fn assemble(
     let client = ClientConfig::read(&mut settings, listen, session.read_only_mode)?;
     let security = security::load(&mut settings, secure_listen)?;
     let access = AccessConfig::read(&mut settings, &security)?;
+    let http = HttpConfig::read(&mut settings)?;
     let tree = TreeConfig::read(&mut settings)?;
     let cores = Cores::read(&mut settings, machine, &storage.data_log_dir)?;
     if tree.extended_types && my_id.is_some_and(|id| id > 254) {
@@ -172,7 +175,7 @@ fn assemble(
     #[cfg(test)]
     tests::READ.with(|read| read.borrow_mut().clone_from(settings.read()));
     let notices = Notices(settings.notices);
-    Ok(Config { client, session, access, security, tree, storage, cores, my_id, quorum, notices })
+    Ok(Config { client, session, access, security, http, tree, storage, cores, my_id, quorum, notices })
 }
 
 #[cfg(test)]

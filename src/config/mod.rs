@@ -35,6 +35,7 @@ mod ensemble;
 mod env_file;
 mod error;
 mod fill;
+mod http;
 mod jaas;
 mod jvm_flags;
 mod keys;
@@ -63,6 +64,7 @@ pub use dynamic::ConfigFiles;
 pub use env_file::Variables;
 pub use error::{ConfigError, ErrorKind, Location};
 pub use fill::Start;
+pub use http::{AdminConfig, HttpConfig};
 pub use listen::{Host, Listen};
 pub use load::{Source, load, load_with_environment};
 pub use notices::{Notice, NoticeKind, Notices};
@@ -84,6 +86,8 @@ pub struct Config {
     pub access: AccessConfig,
     /// TLS and SASL.
     pub security: SecurityConfig,
+    /// The admin server and the Prometheus port.
+    pub http: HttpConfig,
     /// Features of the data tree.
     pub tree: TreeConfig,
     /// Where and how data is kept.

@@ -183,6 +183,8 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
 
 /// The settings of a key store or trust store.
 pub(super) struct StoreSettings {
+    /// The key of `location`, for messages.
+    location_key: &'static str,
     pub(super) location: Option<Setting>,
     password: Option<Setting>,
     password_path: Option<Setting>,
@@ -207,9 +209,32 @@ impl StoreSettings {
         Self::read(settings, keys)
     }
 
+    /// The key store of the quorum, which the admin port uses.
+    pub(super) fn quorum_keys(settings: &mut Settings) -> Self {
+        let keys = [
+            "ssl.quorum.keyStore.location",
+            "ssl.quorum.keyStore.password",
+            "ssl.quorum.keyStore.passwordPath",
+            "ssl.quorum.keyStore.type",
+        ];
+        Self::read(settings, keys)
+    }
+
+    /// The trust store of the quorum, which the admin port uses.
+    pub(super) fn quorum_trust(settings: &mut Settings) -> Self {
+        let keys = [
+            "ssl.quorum.trustStore.location",
+            "ssl.quorum.trustStore.password",
+            "ssl.quorum.trustStore.passwordPath",
+            "ssl.quorum.trustStore.type",
+        ];
+        Self::read(settings, keys)
+    }
+
     fn read(settings: &mut Settings, [location, password, password_path, kind]: [&'static str; 4]) -> Self {
         let mut given = |key| settings.text(key).filter(|setting| !setting.value.is_empty());
         Self {
+            location_key: location,
             location: given(location),
             password: given(password),
             password_path: given(password_path),
@@ -261,33 +286,55 @@ fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConf
         return Ok(None);
     };
     refused?;
-    let Some(location) = keys.location.clone() else {
-        return Err(by.refuse("TLS needs a private key, and ssl.keyStore.location is not set", "set a key store"));
+    let handshake = Handshake { client_auth, protocols: &protocols, suites: suites.as_deref() };
+    let acceptor = acceptor(settings, &by, (&keys, &trust), handshake, "ssl.clientAuth=none")?;
+    let handshakes_max = u32::try_from(limit).ok().filter(|limit| *limit > 0);
+    Ok(Some(TlsConfig { listen, port_unification, acceptor, handshakes_max }))
+}
+
+/// The handshakes that a port accepts.
+#[derive(Clone, Copy)]
+pub(super) struct Handshake<'a> {
+    pub(super) client_auth: ClientAuth,
+    pub(super) protocols: &'a [Protocol],
+    pub(super) suites: Option<&'a [String]>,
+}
+
+/// Loads the stores of a TLS port. For messages, `by` is the setting that enables TLS, and `without_certificates` is
+/// the line that disables client certificates.
+pub(super) fn acceptor(
+    settings: &mut Settings,
+    by: &Setting,
+    (keys, trust): (&StoreSettings, &StoreSettings),
+    Handshake { client_auth, protocols, suites }: Handshake<'_>,
+    without_certificates: &str,
+) -> Result<Acceptor, ConfigError> {
+    let Some(location) = &keys.location else {
+        let problem = format!("TLS needs a private key, and {} is not set", keys.location_key);
+        return Err(by.refuse(problem, "set a key store"));
     };
-    let identities = keys.load(&location, Purpose::Keys)?.keys;
+    let identities = keys.load(location, Purpose::Keys)?.keys;
     let (trusted, trust_setting) = match (client_auth, &trust.location) {
         (ClientAuth::None, _) => (Vec::new(), None),
         (_, Some(location)) => (trust.load(location, Purpose::Trust)?.trusted, Some(location)),
         (_, None) => {
-            let problem = "clients are asked for a certificate, and ssl.trustStore.location is not set";
-            return Err(by.refuse(problem, "set a trust store, or ssl.clientAuth=none"));
+            let problem = format!("clients are asked for a certificate, and {} is not set", trust.location_key);
+            return Err(by.refuse(problem, format!("set a trust store, or {without_certificates}")));
         }
     };
     let (own_keys, problems) = Keys::load(identities).map_err(|error| {
         location.refuse(format!("{}: {error}", location.value), "fix the store, or use another one")
     })?;
     for problem in problems {
-        settings.notice(NoticeKind::Different, &location, format!("one of several keys is not used: {problem}"));
+        settings.notice(NoticeKind::Different, location, format!("one of several keys is not used: {problem}"));
     }
-    let acceptor = Acceptor::new(own_keys, trusted, client_auth, &protocols, suites.as_deref()).map_err(|error| {
+    Acceptor::new(own_keys, trusted, client_auth, protocols, suites).map_err(|error| {
         let setting = match &error {
-            TlsError::Trusted(..) | TlsError::NobodyTrusted => trust_setting.unwrap_or(&by),
-            _ => &by,
+            TlsError::Trusted(..) | TlsError::NobodyTrusted => trust_setting.unwrap_or(by),
+            _ => by,
         };
         setting.refuse(format!("{}: {error}", setting.value), "fix the store, or use another one")
-    })?;
-    let handshakes_max = u32::try_from(limit).ok().filter(|limit| *limit > 0);
-    Ok(Some(TlsConfig { listen, port_unification, acceptor, handshakes_max }))
+    })
 }
 
 /// Fails if the settings request an unsupported check of client certificates.

@@ -104,6 +104,13 @@ fn forget_inherited() {
     }
 }
 
+/// Lowers the priority of this thread and of the threads that it starts later. On a busy core, such a thread gets about
+/// a tenth of the time that a normal thread gets.
+pub fn lower_priority() {
+    // SAFETY: the call takes no pointer. On Linux it affects only this thread. A failure leaves the priority unchanged.
+    unsafe { libc::nice(10) };
+}
+
 /// The shortest time slice that the kernel grants (see [`take_short_turns`]).
 pub const TURN_MIN: Duration = Duration::from_micros(100);
 

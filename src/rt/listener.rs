@@ -81,6 +81,28 @@ impl Accepted {
     }
 }
 
+fn listen(addr: SocketAddr, backlog: u32, is_beside: bool) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
+    // REUSEADDR: a restart need not wait for old connections to leave TIME_WAIT. Two listeners still exclude each other.
+    socket.set_reuse_address(true)?;
+    if addr.is_ipv6() {
+        socket.set_only_v6(!addr.ip().is_unspecified())?;
+    }
+    socket.set_reuse_port(is_beside)?;
+    socket.bind(&addr.into())?;
+    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
+    socket.set_reuse_port(false)?;
+    Ok(socket)
+}
+
+/// A listening socket that belongs to no executor.
+pub type StdListener = std::net::TcpListener;
+
+/// Opens a port like [`Listener::bind`], as a nonblocking socket for the runtime of the HTTP interfaces.
+pub fn bind_for_tokio(addr: SocketAddr, backlog: u32) -> Result<StdListener, BindError> {
+    listen(addr, backlog, false).map(StdListener::from).map_err(|source| BindError::new(addr, source))
+}
+
 /// An open port.
 #[derive(Debug)]
 pub struct Listener {
@@ -107,16 +129,7 @@ impl Listener {
     }
 
     fn try_bind(addr: SocketAddr, backlog: u32, is_beside: bool) -> io::Result<Self> {
-        let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
-        // REUSEADDR: a restart need not wait for old connections to leave TIME_WAIT. Two listeners still exclude each other.
-        socket.set_reuse_address(true)?;
-        if addr.is_ipv6() {
-            socket.set_only_v6(!addr.ip().is_unspecified())?;
-        }
-        socket.set_reuse_port(is_beside)?;
-        socket.bind(&addr.into())?;
-        socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
-        socket.set_reuse_port(false)?;
+        let socket = listen(addr, backlog, is_beside)?;
         let addr = socket.local_addr()?.as_socket().unwrap_or(addr);
         Ok(Self { socket, addr })
     }

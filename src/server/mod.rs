@@ -18,12 +18,14 @@
 //! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | `disk_watch` | warnings about a slow or hanging disk |
+//! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
 mod backlog;
 mod disk_watch;
 pub mod embedded;
+pub mod inspector;
 mod learner_stream;
 mod log_thread;
 mod messages;
@@ -38,3 +40,5 @@ mod storage_folder;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
+
+pub use shard::{Gathering, Observation};

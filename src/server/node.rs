@@ -15,7 +15,6 @@ use bytes::Bytes;
 use futures_lite::future::zip;
 use thiserror::Error;
 
-use crate::admin::Word;
 use crate::ids::Zxid;
 use crate::pipeline::{Pipeline, TXN_OVERHEAD_BYTES};
 use crate::replica::{self, LOG_ROOM_BESIDES_BYTES, Now, Replica};
@@ -33,6 +32,7 @@ use crate::zab::{History, HistoryOptions};
 
 use super::acceptor::{ClientPlaces, Doorman, Limits};
 use super::disk_watch::DiskWatch;
+use super::inspector::Inspector;
 use super::log_thread::{self, Ended};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::{ConfigStore, EnsembleOptions, Options};
@@ -116,6 +116,7 @@ pub struct Server {
     is_direct: bool,
     shared: Arc<SharedCounts>,
     to_replica: Sender<ToReplicaInbox>,
+    to_first_shard: Sender<ToShardInbox>,
     has_failed: Arc<AtomicBool>,
     log: thread::JoinHandle<Ended>,
     /// The executors of the replica and the shards.
@@ -411,6 +412,7 @@ impl Server {
             is_direct,
             shared: Arc::new(SharedCounts::new(options.cores.shards.len(), replica.published_version())),
             to_replica: senders.replica.clone(),
+            to_first_shard: senders.shards[0].clone(),
             has_failed: senders.has_failed.clone(),
             log: spawn_log(&options, log_parts, &senders)?,
             executors: Vec::new(),
@@ -426,7 +428,7 @@ impl Server {
             ensemble,
             disk_watch,
             sync_warning: options.sync_warning,
-            is_monitored: options.shard.words.allows(Word::Mntr),
+            is_monitored: options.shard.is_monitored(),
         };
         let (replica_inbox, shard_inboxes) = (inboxes.replica, inboxes.shards);
         let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox };
@@ -452,6 +454,11 @@ impl Server {
     /// Whether the server's files bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.is_direct
+    }
+
+    /// Returns a handle that reports the server's status to other threads.
+    pub fn inspector(&self) -> Inspector {
+        Inspector::new(self.to_first_shard.clone(), self.shared.clone())
     }
 
     /// Returns a function that starts a clean shutdown from any thread. The server finishes the accepted requests, and

@@ -106,6 +106,7 @@ impl Options {
                 tick_ms: 2000,
                 drain_timeout: Duration::from_millis(500),
                 words: admin::Whitelist::parse(None, false),
+                is_inspected: false,
                 about: Arc::new(about),
             },
             replica: replica::Options {
@@ -306,8 +307,17 @@ pub struct ShardOptions {
     pub drain_timeout: Duration,
     /// The allowed four-letter commands.
     pub words: admin::four_letter::Whitelist,
+    /// Whether an HTTP interface may ask for metrics.
+    pub is_inspected: bool,
     /// Information for `conf`, `envi` and other commands.
     pub about: Arc<About>,
+}
+
+impl ShardOptions {
+    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
+    pub fn is_monitored(&self) -> bool {
+        self.is_inspected || self.words.allows(admin::Word::Mntr)
+    }
 }
 
 /// SASL for clients.

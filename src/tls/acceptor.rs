@@ -152,7 +152,8 @@ impl Acceptor {
         Self { key_blocks_max, ..self }
     }
 
-    pub(super) fn config(&self) -> Arc<ServerConfig> {
+    /// The rustls configuration, for servers that do their own I/O.
+    pub fn config(&self) -> Arc<ServerConfig> {
         self.config.clone()
     }
 

@@ -26,7 +26,7 @@ pub use acceptor::{Acceptor, ClientAuth, Protocol};
 pub use connector::{Connector, HostNames};
 pub use error::TlsError;
 pub use keys::{Identity, Keys};
-pub use session::{Session, TLS_HANDSHAKE};
+pub use session::{Session, TLS_HANDSHAKE, subject};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -133,7 +133,11 @@ impl Session {
 
     /// The subject (RFC 2253) of the peer's verified certificate; `None` if it presented none.
     pub fn client(&self) -> Option<String> {
-        let certificate = self.tls.peer_certificates()?.first()?;
-        Certificate::parse(certificate).ok()?.subject_text().ok()
+        subject(self.tls.peer_certificates()?.first()?)
     }
+}
+
+/// The subject (RFC 2253) of a DER certificate; `None` if it is malformed.
+pub fn subject(certificate: &[u8]) -> Option<String> {
+    Certificate::parse(certificate).ok()?.subject_text().ok()
 }

@@ -307,8 +307,8 @@ fn adjustments_are_apaches() {
 #[test]
 fn keys_without_effect_are_named_once() {
     let config = with(
-        "admin.enableServer=false\nadmin.serverPort=9090\nleaderServes=yes\ncommitLogCount=5\nflushDelay=1\n\
-         snapcount=5\nnoSuchKey=1\naudit.enable=true\nforceSync=no\nsslQuorum=true\nmetricsProvider.httpPort=7000",
+        "syncEnabled=false\nobserverMasterPort=9090\nleaderServes=yes\ncommitLogCount=5\nflushDelay=1\n\
+         snapcount=5\nnoSuchKey=1\naudit.enable=true\nforceSync=no\nsslQuorum=true\nmetricsProvider.httpsPort=7000",
     )
     .load()
     .unwrap();
@@ -319,7 +319,7 @@ fn keys_without_effect_are_named_once() {
             "zoo.cfg:11: forceSync: writes are acknowledged before they are durable: a power failure loses acknowledged \
              writes",
             "ignored, this server does not provide this protection: audit.enable",
-            "ignored, not supported yet: admin.serverPort, metricsProvider.httpPort",
+            "ignored, not supported yet: metricsProvider.httpsPort, observerMasterPort",
             "ignored on a standalone server: commitLogCount, leaderServes, sslQuorum",
             "ignored, does not apply to this server: flushDelay",
             "zoo.cfg:8: snapcount: ignored, unknown key; did you mean snapCount?",

@@ -5,18 +5,23 @@
 
 use std::collections::BTreeMap;
 
+use tokio::sync::oneshot;
+
+use super::gathering::Gathering;
 use crate::admin::Word;
 use crate::replica::message::ConnectionId;
 
 /// Maximum number of waiting connections per shard. Further ones are rejected.
 const ASKERS_MAX: usize = 64;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Askers {
     /// Runs in progress, by ticket. A run may have no connections left.
     begun: BTreeMap<u32, (Word, Vec<ConnectionId>)>,
     /// Connections that wait for the next run.
     waiting: Vec<(Word, ConnectionId)>,
+    /// Queries of the HTTP interfaces, by ticket. Their senders limit how many there are.
+    inspections: BTreeMap<u32, (Word, oneshot::Sender<Gathering>)>,
     next_ticket: u32,
 }
 
@@ -43,10 +48,28 @@ impl Askers {
         if own.is_empty() {
             return None;
         }
-        let ticket = self.next_ticket;
-        self.next_ticket = self.next_ticket.wrapping_add(1);
+        let ticket = self.take_ticket();
         self.begun.insert(ticket, (word, own.into_iter().map(|(_, connection)| connection).collect()));
         Some(ticket)
+    }
+
+    /// Starts a run for a query of the HTTP interfaces, and returns its ticket.
+    pub(super) fn begin_inspection(&mut self, word: Word, reply: oneshot::Sender<Gathering>) -> u32 {
+        self.inspections.retain(|_, (_, reply)| !reply.is_closed());
+        let ticket = self.take_ticket();
+        self.inspections.insert(ticket, (word, reply));
+        ticket
+    }
+
+    /// Completes a run if it belongs to the HTTP interfaces. Returns its command and the channel for its result.
+    pub(super) fn end_inspection(&mut self, ticket: u32) -> Option<(Word, oneshot::Sender<Gathering>)> {
+        self.inspections.remove(&ticket)
+    }
+
+    fn take_ticket(&mut self) -> u32 {
+        let ticket = self.next_ticket;
+        self.next_ticket = ticket.wrapping_add(1);
+        ticket
     }
 
     /// The command that runs under this ticket.

@@ -9,52 +9,21 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use crate::admin::figures::{Counter, Figures};
-use crate::admin::keyed::{self, Keyed};
-use crate::admin::status::{
-    ConnectionSession, ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, MonitorStatus,
-    ResponseBytes, ServerStatus, SessionStatus, Status,
-};
+use tokio::sync::oneshot;
+
+use crate::admin::status::{ConnectionSession, ConnectionStatus, MonitorStatus, ServerStatus, Status};
 use crate::admin::{self, Word};
-use crate::ids::{ServerId, SessionId, Zxid};
-use crate::replica::message::{
-    Ask, ConnectionId, EnsembleReport, Gathered, Part, Question, ReplicaReport, ShardItem, Standing,
-};
+use crate::ids::{ServerId, SessionId};
+use crate::replica::message::{Ask, ConnectionId, Gathered, Part, Question, ShardItem};
 use crate::rt::executor::{spawn_local, yield_now};
-use crate::rt::{clock, limits, process};
+use crate::rt::{clock, limits};
 use crate::server::options::{About, ShardOptions};
 use crate::time::{Instant, WallTime};
-use crate::tree::Version;
 
 use super::connection::{Connection, Queued, Stage};
+use super::gathering::{Gathering, ShardPart, mode};
 use super::stats::ShardStats;
-use super::{Shard, SharedCounts, State, ToShardInbox, derived};
-
-/// A shard's part of an answer.
-#[derive(Debug)]
-struct ShardPart {
-    stats: ShardStats,
-    outstanding: u64,
-    watches: u64,
-    connections: Vec<ConnectionStatus>,
-    watched: Vec<(SessionId, Vec<Box<str>>)>,
-}
-
-/// The input for a command's output. It can move to another thread, because reading files and listing all connections
-/// or watches is slow.
-struct Answer {
-    word: Word,
-    /// The data that the shard has locally.
-    status: Status,
-    version: Version,
-    /// When the server took its current role.
-    since: Instant,
-    /// The reports of the replica and all shards, if the command needs them.
-    gathered: Option<Arc<Gathered>>,
-    about: Arc<About>,
-    connections_rejected: u64,
-    handshakes: u64,
-}
+use super::{Shard, SharedCounts, State, ToShardInbox};
 
 /// Whether the command's output must be built on a helper thread.
 fn takes_long(word: Word) -> bool {
@@ -142,10 +111,7 @@ impl State {
             self.say_to_all(shard, ticket, &text);
             return;
         }
-        match question(word) {
-            Some(question) => self.outgoing.items.push(ShardItem::Ask(Ask { shard: shard.number, ticket, question })),
-            None => self.answer_word(shard, ticket, None),
-        }
+        self.gather(shard, word, ticket);
     }
 
     /// Completes a run and returns its recipients. Starts the next run for requests that arrived meanwhile.
@@ -199,25 +165,21 @@ impl State {
 
     /// Builds a command's output once all data is gathered.
     pub(super) fn answer_word(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
+        if let Some((word, reply)) = self.askers.end_inspection(ticket) {
+            // The send fails if the query has timed out.
+            let _ = reply.send(self.gathering(shard, word, gathered));
+            return;
+        }
         let Some(word) = self.askers.word(ticket) else { return };
-        let answer = Answer {
-            word,
-            status: self.status_of_one(shard, word),
-            version: self.version.clone(),
-            since: self.since,
-            gathered,
-            about: shard.options.about.clone(),
-            connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
-            handshakes: shard.shared.handshakes.load(Ordering::Relaxed),
-        };
+        let gathering = self.gathering(shard, word, gathered);
         if !takes_long(word) {
-            self.say_to_all(shard, ticket, &answer.write());
+            self.say_to_all(shard, ticket, &gathering.into_text());
             return;
         }
         let inbox = self.inbox.clone();
         let started = limits::spawn_thread("zoo-words", None, move || {
             // The send fails only if the shard has stopped.
-            let _ = inbox.send_blocking(ToShardInbox::Text(ticket, answer.write()));
+            let _ = inbox.send_blocking(ToShardInbox::Text(ticket, gathering.into_text()));
         });
         if let Err(error) = started {
             tracing::warn!(
@@ -225,6 +187,35 @@ impl State {
                 %error, word = word.name(), "could not start a thread for a four-letter command, closing connection"
             );
             self.say_to_all(shard, ticket, "");
+        }
+    }
+
+    /// Starts a query of the HTTP interfaces.
+    pub(super) fn inspect(&mut self, shard: &Shard, word: Word, reply: oneshot::Sender<Gathering>) {
+        let ticket = self.askers.begin_inspection(word, reply);
+        self.gather(shard, word, ticket);
+    }
+
+    /// Asks the replica and the other shards for their reports, if the command needs them.
+    fn gather(&mut self, shard: &Shard, word: Word, ticket: u32) {
+        match question(word) {
+            Some(question) => self.outgoing.items.push(ShardItem::Ask(Ask { shard: shard.number, ticket, question })),
+            None => self.answer_word(shard, ticket, None),
+        }
+    }
+
+    fn gathering(&self, shard: &Shard, word: Word, gathered: Option<Arc<Gathered>>) -> Gathering {
+        Gathering {
+            word,
+            status: self.status_of_one(shard, word),
+            version: self.version.clone(),
+            standing: self.standing,
+            is_serving: self.serves(&shard.options),
+            since: self.since,
+            gathered,
+            about: shard.options.about.clone(),
+            connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
+            handshakes: shard.shared.handshakes.load(Ordering::Relaxed),
         }
     }
 
@@ -277,130 +268,6 @@ impl State {
     }
 }
 
-impl Answer {
-    /// Builds the output. May block on file access.
-    fn write(mut self) -> String {
-        self.read_files();
-        if let Some(gathered) = self.gathered.take() {
-            self.add(&gathered);
-        }
-        admin::answer(self.word, &self.status)
-    }
-
-    /// Reads the values that come from the file system.
-    fn read_files(&mut self) {
-        let needs = admin::needs(self.word);
-        let memory = |(resident, most): (u64, u64)| MemoryStatus {
-            free_mb: most.saturating_sub(resident) >> 20,
-            max_mb: most >> 20,
-            total_mb: resident >> 20,
-        };
-        if needs.memory {
-            self.status.memory = process::memory().map(memory);
-        }
-        if needs.dir_bytes {
-            self.status.data_dir_bytes = process::folder_bytes(&self.about.data_folder);
-            self.status.log_dir_bytes = process::folder_bytes(&self.about.log_folder);
-        }
-        if needs.monitor {
-            self.status.monitor.open_files = process::open_files();
-        }
-    }
-
-    /// Merges the reports of the replica and all shards.
-    fn add(&mut self, gathered: &Gathered) {
-        let (word, status) = (self.word, &mut self.status);
-        let mut stats = ShardStats::default();
-        for part in &gathered.parts {
-            if let Some(figures) = part.0.downcast_ref::<Figures>() {
-                if word == Word::Mntr {
-                    stats.figures.merge(figures);
-                }
-                continue;
-            }
-            if let Some(keyed) = part.0.downcast_ref::<Keyed>() {
-                if word == Word::Mntr {
-                    status.monitor.keyed.clone_from(keyed);
-                }
-                continue;
-            }
-            let part = part.0.downcast_ref::<ShardPart>().expect("a part is a shard's, or the replica's figures");
-            if word == Word::Mntr {
-                stats.figures.merge(&part.stats.figures);
-                stats.reads.merge(&part.stats.reads);
-            }
-            stats.operations.merge(&part.stats.operations);
-            stats.stages.merge(&part.stats.stages);
-            stats.packets_received += part.stats.packets_received;
-            stats.packets_sent += part.stats.packets_sent;
-            stats.auth_failed += part.stats.auth_failed;
-            stats.response_bytes = ResponseBytes::merge(stats.response_bytes, part.stats.response_bytes);
-            status.server.outstanding += part.outstanding;
-            status.monitor.watches += part.watches;
-            status.connections.extend(part.connections.iter().cloned());
-            for (session, paths) in &part.watched {
-                let paths = paths.iter().map(|path| path.to_string());
-                status.watches.entry(*session).or_default().extend(paths);
-            }
-        }
-        status.server.latency = stats.operations.tally();
-        status.server.packets_received = stats.packets_received;
-        status.server.packets_sent = stats.packets_sent;
-        stats.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
-        if word == Word::Mntr {
-            stats.stages.merge(&gathered.replica.stages);
-            stats.figures.merge(&derived::figures(&stats, &gathered.replica));
-            stats.figures.add(Counter::TlsHandshakes, self.handshakes);
-            status.monitor.keyed.reads = stats.reads.bytes;
-            status.monitor.keyed.quota_errors = gathered.replica.quota_errors.clone();
-            status.monitor.keyed.quotas = keyed::quotas(&self.version);
-            (status.monitor.operations, status.monitor.stages) = (stats.operations, stats.stages);
-        }
-        status.monitor.figures = stats.figures;
-        status.monitor.response_bytes = stats.response_bytes;
-        status.monitor.auth_failed = stats.auth_failed;
-        status.monitor.global_sessions = gathered.replica.session_count;
-        status.digests = gathered.replica.digests.clone();
-        // The role may have changed since. Use the reported one, so that the output is consistent.
-        if let Some(ensemble) = &gathered.replica.ensemble {
-            status.server.mode = mode(ensemble.standing);
-            if ensemble.standing == Standing::Leading {
-                // Before its first transaction, a leader reports the start of its epoch, as in Apache.
-                status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
-            }
-            status.ensemble = Some(ensemble_status(ensemble, &gathered.replica, self.since));
-        }
-        if word == Word::Dump {
-            self.status.sessions = self.session_status(gathered);
-        }
-    }
-
-    fn session_status(&self, gathered: &Gathered) -> SessionStatus {
-        let wall = clock::wall();
-        let mut status = SessionStatus::default();
-        for session in &gathered.replica.sessions {
-            let at = WallTime(wall.0 + session.expires_in_ms as i64);
-            status.expiring.entry(at).or_default().insert(session.session);
-        }
-        for session in self.version.ephemeral_sessions() {
-            let paths = self.version.ephemerals(session).map(str::to_owned).collect();
-            status.ephemerals.insert(session, paths);
-        }
-        status
-    }
-}
-
-fn mode(standing: Standing) -> Mode {
-    match standing {
-        Standing::Standalone => Mode::Standalone,
-        Standing::Leading => Mode::Leader,
-        Standing::Following => Mode::Follower,
-        Standing::Observing => Mode::Observer,
-        // A looking server answers no command that reports the mode.
-        Standing::ReadOnly | Standing::Looking => Mode::ReadOnly,
-    }
-}
-
 /// The server's static information, updated with any reconfiguration.
 fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     let mut told = about.told.clone();
@@ -415,30 +282,6 @@ fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
         }
     }
     told
-}
-
-fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: Instant) -> EnsembleStatus {
-    let synced = |is_observer: bool| {
-        ensemble.learners.iter().filter(|learner| learner.is_synced && learner.is_observer == is_observer).count()
-            as u64
-    };
-    let leader = (ensemble.standing == Standing::Leading).then(|| LeaderStatus {
-        learners: ensemble.learners.len() as u64,
-        synced_followers: synced(false),
-        synced_observers: synced(true),
-        pending_syncs: ensemble.pending_syncs,
-        uptime_ms: clock::now().since(since).as_millis() as u64,
-        proposal_size: Some(replica.proposal_size).filter(|sizes| *sizes != [0; 3]),
-    });
-    EnsembleStatus {
-        quorum_size: ensemble.voters,
-        observer_master: ensemble.leader.filter(|_| ensemble.standing == Standing::Observing).map(|leader| leader.0),
-        elections: ensemble.elections,
-        commits: ensemble.commits.saturating_sub(replica.reconfigurations),
-        global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
-        leader,
-        lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),
-    }
 }
 
 fn connection_status(

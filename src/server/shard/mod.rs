@@ -19,6 +19,7 @@ mod deferred;
 mod derived;
 mod fan_out;
 mod four_letter;
+mod gathering;
 mod handshake;
 mod handshakes;
 mod identities;
@@ -48,6 +49,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use crate::admin::Word;
 use crate::admin::figures::Counter;
 use crate::admin::status::TRACE_MASK_DEFAULT;
@@ -68,6 +71,7 @@ pub(super) use super::per_address::Door;
 use super::per_address::PerAddress;
 use askers::Askers;
 use connection::{Connection, Stage};
+pub use gathering::{Gathering, Observation};
 use handshakes::Handshakes;
 use identities::Identities;
 use lease::Lease;
@@ -97,6 +101,8 @@ pub(super) enum ToShardInbox {
     LeaseRenewed,
     /// The ticket and output of a four-letter command, from a helper thread.
     Text(u32, String),
+    /// A query of the HTTP interfaces, and the channel for its result.
+    Inspect(Word, oneshot::Sender<Gathering>),
 }
 
 /// State shared by all shards and the acceptor. The counters use relaxed ordering: they enforce limits and do not
@@ -216,7 +222,7 @@ struct State {
     /// Connections that are paused until fewer requests wait for the disk.
     waiting_for_room: Vec<ConnectionId>,
     stats: ShardStats,
-    /// Whether `mntr` is allowed.
+    /// See [`ShardOptions::is_monitored`].
     is_monitored: bool,
     /// Connections that wait for four-letter commands.
     askers: Askers,
@@ -281,6 +287,7 @@ impl Shard {
                 ToShardInbox::Replica(message) => self.hear(message),
                 ToShardInbox::LeaseRenewed => self.lease_renewed(clock::now()),
                 ToShardInbox::Text(ticket, text) => self.tell_askers(ticket, text),
+                ToShardInbox::Inspect(word, reply) => self.state.borrow_mut().inspect(self, word, reply),
             }
         }
         self.inbox.borrow_mut().messages = messages;
@@ -521,7 +528,7 @@ impl State {
             load: Rc::new(Load::new(options.held_bytes_max, 1, Arc::default())),
             waiting_for_room: Vec::new(),
             stats: ShardStats::default(),
-            is_monitored: options.words.allows(Word::Mntr),
+            is_monitored: options.is_monitored(),
             askers: Askers::default(),
             inbox,
             is_stopping: false,

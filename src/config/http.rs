@@ -1,0 +1,163 @@
+//! The HTTP ports: the admin server and the Prometheus endpoint.
+//!
+//! Sources: `AdminServerFactory`, `JettyAdminServer`, `PrometheusMetricsProvider`.
+
+use std::time::Duration;
+
+use super::error::ConfigError;
+use super::listen::{self, Listen};
+use super::notices::NoticeKind;
+use super::security::{self, StoreSettings};
+use super::settings::Settings;
+use crate::http::options::Transport;
+use crate::tls::{ClientAuth, Protocol};
+
+const ADMIN_PORT_DEFAULT: u16 = 8080;
+const METRICS_PORT_DEFAULT: u16 = 7000;
+const IDLE_TIMEOUT_DEFAULT_MS: i32 = 30_000;
+
+/// The provider that opens the Prometheus port.
+const PROMETHEUS_PROVIDER: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+
+/// The package of Apache's providers that open no port.
+const BUILT_IN_PROVIDERS: &str = "org.apache.zookeeper.metrics.impl.";
+
+/// The HTTP ports.
+#[derive(Clone, Debug)]
+pub struct HttpConfig {
+    /// The admin server; `None` with `admin.enableServer=false`.
+    pub admin: Option<AdminConfig>,
+    /// `metricsProvider.httpHost` and `metricsProvider.httpPort`, if the Prometheus provider is selected.
+    pub metrics: Option<Listen>,
+    /// `admin.commandURL`, with a leading slash and no trailing one.
+    pub command_path: String,
+    /// `admin.idleTimeout`.
+    pub idle_timeout: Duration,
+}
+
+/// The admin port.
+#[derive(Clone, Debug)]
+pub struct AdminConfig {
+    /// `admin.serverAddress` and `admin.serverPort`.
+    pub listen: Listen,
+    /// Whether `admin.serverPort` is set.
+    pub is_port_explicit: bool,
+    /// `admin.portUnification` and `admin.forceHttps`, with the keys for TLS.
+    pub transport: Transport,
+}
+
+impl HttpConfig {
+    pub(super) fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
+        // As in Apache's server, every other value enables it.
+        let is_enabled = settings.text("admin.enableServer").is_none_or(|setting| setting.value != "false");
+        let admin = if is_enabled { Some(AdminConfig::read(settings)?) } else { None };
+        let idle_ms = u64::try_from(settings.lenient_int("admin.idleTimeout", IDLE_TIMEOUT_DEFAULT_MS)).unwrap_or(0);
+        // Jetty treats zero as "no timeout". Here it means a day.
+        let idle_timeout = if idle_ms > 0 { Duration::from_millis(idle_ms) } else { Duration::from_hours(24) };
+        Ok(Self { admin, metrics: metrics(settings)?, command_path: command_path(settings)?, idle_timeout })
+    }
+
+    /// Whether any HTTP port is enabled.
+    pub const fn is_enabled(&self) -> bool {
+        self.admin.is_some() || self.metrics.is_some()
+    }
+}
+
+impl AdminConfig {
+    fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
+        Ok(Self {
+            listen: listen::read_with_default(
+                settings,
+                ["admin.serverAddress", "admin.serverPort"],
+                ADMIN_PORT_DEFAULT,
+            )?,
+            is_port_explicit: settings.text("admin.serverPort").is_some(),
+            transport: transport(settings)?,
+        })
+    }
+}
+
+/// As in Apache's server, HTTPS uses the stores of the quorum and not those of the client port.
+fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
+    let (keys, trust) = (StoreSettings::quorum_keys(settings), StoreSettings::quorum_trust(settings));
+    let mut enabled = |key| settings.flag(key, false).then(|| settings.text(key)).flatten();
+    let (forced, unified) = (enabled("admin.forceHttps"), enabled("admin.portUnification"));
+    let needs_certificate = enabled("admin.needClientAuth");
+    if let (None, Some(setting)) = (&forced, &needs_certificate) {
+        let text = "without admin.forceHttps, clients can still use plain HTTP without a certificate";
+        settings.notice(NoticeKind::Different, setting, text);
+    }
+    let Some(by) = forced.as_ref().or(unified.as_ref()) else { return Ok(Transport::Plain) };
+    let client_auth = if needs_certificate.is_some() { ClientAuth::Need } else { ClientAuth::None };
+    let handshake = security::Handshake { client_auth, protocols: &[Protocol::Tls13, Protocol::Tls12], suites: None };
+    let acceptor = security::acceptor(settings, by, (&keys, &trust), handshake, "admin.needClientAuth=false")?;
+    Ok(if forced.is_some() { Transport::Secure(acceptor) } else { Transport::Either(acceptor) })
+}
+
+fn metrics(settings: &mut Settings) -> Result<Option<Listen>, ConfigError> {
+    let keys = ["metricsProvider.httpHost", "metricsProvider.httpPort"];
+    let provider = settings.text("metricsProvider.className");
+    if provider.as_ref().is_some_and(|provider| provider.value == PROMETHEUS_PROVIDER) {
+        return listen::read_with_default(settings, keys, METRICS_PORT_DEFAULT).map(Some);
+    }
+    if let Some(provider) = provider.filter(|provider| !provider.value.starts_with(BUILT_IN_PROVIDERS)) {
+        let text = format!("cannot load the Java class \"{}\"; the admin port serves /metrics", provider.value);
+        settings.notice(NoticeKind::Different, &provider, text);
+    }
+    for setting in keys.map(|key| settings.text(key)).into_iter().flatten() {
+        let text = format!("ignored without metricsProvider.className={PROMETHEUS_PROVIDER}");
+        settings.notice(NoticeKind::Different, &setting, text);
+    }
+    Ok(None)
+}
+
+fn command_path(settings: &mut Settings) -> Result<String, ConfigError> {
+    let Some(setting) = settings.text("admin.commandURL") else { return Ok("/commands".to_owned()) };
+    let path = setting.value.trim_end_matches('/');
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.~".contains(letter);
+    if !setting.value.starts_with('/') || !path.chars().all(is_plain) {
+        let advice = "start it with a slash, and use only letters, digits and -_.~ as in /commands";
+        return Err(setting.refuse(format!("\"{}\" is not a valid path", setting.value), advice));
+    }
+    Ok(path.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Config, Machine, Source, load};
+
+    fn config(settings: &[(&str, &str)]) -> Result<Config, ConfigError> {
+        let source = Source::Arguments { port: 2181, data_dir: "/d".into(), tick_ms: None, max_client_cnxns: None };
+        let settings: Vec<_> = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        load(&source, &settings, &Machine::with_cores([0, 1]))
+    }
+
+    #[test]
+    fn defaults_are_those_of_apache() {
+        let http = config(&[]).unwrap().http;
+        assert_eq!(http.admin.unwrap().listen.to_string(), "*:8080");
+        assert_eq!((http.metrics, http.command_path.as_str(), http.idle_timeout.as_secs()), (None, "/commands", 30));
+        assert!(!config(&[("admin.enableServer", "false")]).unwrap().http.is_enabled());
+        let http = config(&[("metricsProvider.className", PROMETHEUS_PROVIDER)]).unwrap().http;
+        assert_eq!(http.metrics.unwrap().to_string(), "*:7000");
+    }
+
+    #[test]
+    fn a_server_without_a_configuration_stays_on_loopback() {
+        let http = load(&Source::Default, &[], &Machine::with_cores([0])).unwrap().http;
+        assert_eq!(http.admin.unwrap().listen.to_string(), "127.0.0.1:8080");
+    }
+
+    #[test]
+    fn errors_name_the_key() {
+        for (key, value, text) in [
+            ("admin.serverPort", "70000", "not a TCP port"),
+            ("admin.commandURL", "/a\"b", "not a valid path"),
+            ("admin.forceHttps", "true", "ssl.quorum.keyStore.location is not set"),
+        ] {
+            let error = config(&[(key, value)]).unwrap_err().to_string();
+            assert!(error.contains(key) && error.contains(text), "{error}");
+        }
+    }
+}

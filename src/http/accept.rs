@@ -1,0 +1,161 @@
+//! Accepts connections on a port, with or without TLS, and speaks HTTP/1.1 on them.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use hyper::header::STRICT_TRANSPORT_SECURITY;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use super::connections::{Activity, Connections, Watched};
+use super::context::Context;
+use super::exchange::{Interface, Peer, WithHeader};
+use super::options::Transport;
+use super::routes;
+use crate::rt::limits;
+use crate::tls::{self, Acceptor, TLS_HANDSHAKE};
+
+/// Maximum size of a request line with its headers. It also bounds each connection's read buffer.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+
+/// How long to wait after a failed accept, which is nearly always "too many open files".
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// File descriptors that HTTP connections leave free, because the server stops if the log cannot open a file. Clients
+/// leave even more free, so health checks still work when clients have used all of theirs.
+const FILES_RESERVED: u64 = 96;
+
+/// An open port.
+pub(super) struct Port {
+    pub(super) interface: Interface,
+    pub(super) listener: TcpListener,
+    pub(super) transport: Transport,
+}
+
+/// Serves a port until the runtime stops.
+pub(super) async fn run(port: Port, context: Arc<Context>) {
+    let files_max = || limits::open_files().map_or(u64::MAX, |limit| limit.soft);
+    let mut connections = Connections::default();
+    loop {
+        let Ok((socket, address)) = port.listener.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        // A new socket gets the lowest free descriptor, so its number tells how many files are open.
+        let files_max = files_max();
+        if u64::from(socket.as_raw_fd().unsigned_abs()) + FILES_RESERVED >= files_max {
+            connections.evict();
+        } else {
+            let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+            let peer = Peer { interface: port.interface, address, is_secure: false, certificate_subject: None };
+            let (transport, context) = (port.transport.clone(), context.clone());
+            connections.spawn(address.ip(), files_max, |activity| serve(socket, transport, peer, activity, context));
+        }
+        // An evicted connection closes its socket only when its task runs.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Serves one connection until it ends or stays idle for too long.
+async fn serve(socket: TcpStream, transport: Transport, peer: Peer, activity: Arc<Activity>, context: Arc<Context>) {
+    let (address, idle_timeout) = (peer.address, context.options.idle_timeout);
+    let timed_out = async {
+        activity.idle_for(idle_timeout).await;
+        Err(io::ErrorKind::TimedOut.into())
+    };
+    if let Err(error) = or(negotiate(socket, transport, peer, activity.clone(), context), timed_out).await {
+        tracing::debug!(target: "http", peer = %address, %error, "HTTP connection failed");
+    }
+}
+
+async fn negotiate(
+    socket: TcpStream,
+    transport: Transport,
+    peer: Peer,
+    activity: Arc<Activity>,
+    context: Arc<Context>,
+) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    let acceptor = match transport {
+        Transport::Plain => None,
+        Transport::Either(acceptor) if starts_with_tls(&socket).await? => Some(acceptor),
+        Transport::Either(_) => {
+            context.insecure_connections.fetch_add(1, Ordering::Relaxed);
+            None
+        }
+        Transport::Secure(acceptor) if starts_with_tls(&socket).await? => Some(acceptor),
+        Transport::Secure(_) => return Err(io::Error::other("plain HTTP on a port that requires HTTPS")),
+    };
+    let socket = Watched::new(socket, activity.clone());
+    match acceptor {
+        None => speak_http(socket, peer, activity, context).await,
+        Some(acceptor) => speak_https(socket, &acceptor, peer, activity, context).await,
+    }
+}
+
+async fn starts_with_tls(socket: &TcpStream) -> io::Result<bool> {
+    let mut first = [0];
+    match socket.peek(&mut first).await? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(first == [TLS_HANDSHAKE]),
+    }
+}
+
+async fn speak_https(
+    socket: Watched,
+    acceptor: &Acceptor,
+    peer: Peer,
+    activity: Arc<Activity>,
+    context: Arc<Context>,
+) -> io::Result<()> {
+    let handshake = TlsAcceptor::from(acceptor.config()).accept(socket);
+    let stream = timeout(context.options.idle_timeout, handshake).await??;
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let certificate_subject = certificate.and_then(|certificate| tls::subject(certificate));
+    speak_http(stream, Peer { is_secure: true, certificate_subject, ..peer }, activity, context).await
+}
+
+async fn speak_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    peer: Peer,
+    activity: Arc<Activity>,
+    context: Arc<Context>,
+) -> io::Result<()> {
+    let head_timeout = context.options.idle_timeout;
+    let peer = Arc::new(peer);
+    let service = service_fn(move |request| {
+        let (context, peer, activity) = (context.clone(), peer.clone(), activity.clone());
+        async move {
+            let _handling = activity.handling();
+            // Without this, one connection with many pipelined requests would keep the thread for itself.
+            tokio::task::yield_now().await;
+            let mut response = routes::respond(&context, &peer, request).await;
+            if peer.is_secure {
+                response = response.with_header(STRICT_TRANSPORT_SECURITY, "max-age=86400; includeSubDomains");
+            }
+            Ok::<_, Infallible>(context.budget.admit(response))
+        }
+    });
+    http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(head_timeout)
+        .max_buf_size(HEAD_BYTES_MAX)
+        // Probes such as `printf ... | nc` close their side before they read the response.
+        .half_close(true)
+        // Jetty writes `Content-Type`, and some scripts match it with that case.
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service)
+        .await
+        .map_err(io::Error::other)
+}

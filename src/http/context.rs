@@ -1,0 +1,99 @@
+//! The state that all handlers share.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Mutex as Queue;
+use tokio::time::{sleep, timeout};
+
+use super::budget::Budget;
+use super::options::Options;
+use crate::admin::Word;
+use crate::rt::clock;
+use crate::server::Observation;
+use crate::server::inspector::{Inspector, Unavailable};
+
+/// How long the server may take to report its status.
+const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// After a query, the next one of its kind waits this many times as long as the shards and the replica needed. A flood
+/// of requests therefore takes only a small part of their time.
+const PAUSE_FACTOR: u32 = 4;
+
+/// The longest such pause. On a busy server, a query spends most of its time waiting and costs little.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// See the module documentation.
+pub(super) struct Context {
+    pub(super) options: Options,
+    pub(super) budget: Budget,
+    /// Plain connections to an admin port that also accepts TLS (`insecure_admin_count`).
+    pub(super) insecure_connections: AtomicU64,
+    inspector: Mutex<Option<Inspector>>,
+    /// One queue for each kind of query, so that expensive queries do not delay health checks.
+    queues: Mutex<Vec<(Word, Arc<Queue<()>>)>>,
+}
+
+impl Context {
+    pub(super) fn new(options: Options) -> Self {
+        Self {
+            options,
+            budget: Budget::default(),
+            insecure_connections: AtomicU64::new(0),
+            inspector: Mutex::default(),
+            queues: Mutex::default(),
+        }
+    }
+
+    pub(super) fn attach(&self, inspector: Inspector) {
+        *self.inspector.lock().unwrap_or_else(PoisonError::into_inner) = Some(inspector);
+    }
+
+    /// The handle of the server, once it has started.
+    pub(super) fn inspector(&self) -> Result<Inspector, Unavailable> {
+        self.inspector.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or(Unavailable::Starting)
+    }
+
+    /// Collects the status that the four-letter command `word` needs, and passes it to `render`. The status is never
+    /// older than the call. `render` runs on a worker thread, so it may block or take long.
+    ///
+    /// Calls with the same `word` run one at a time and with pauses, which bounds their memory and their cost.
+    pub(super) async fn observe<T: Send + 'static>(
+        &self,
+        word: Word,
+        render: impl FnOnce(Observation) -> T + Send + 'static,
+    ) -> Result<T, Unavailable> {
+        let turn = self.queue(word).lock_owned().await;
+        let inspector = self.inspector()?;
+        let (reply, answer) = tokio::sync::oneshot::channel();
+        // A separate task keeps the turn even if the client disconnects. Otherwise clients could skip the queue.
+        tokio::spawn(async move {
+            let begun = clock::now();
+            let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;
+            let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX));
+            let result = match gathering.unwrap_or(Err(Unavailable::Unresponsive)) {
+                Ok(gathering) => {
+                    let worker = tokio::task::spawn_blocking(move || render(gathering.finish()));
+                    worker.await.map_err(|_| Unavailable::Stopping)
+                }
+                Err(reason) => Err(reason),
+            };
+            // The send fails if the client has disconnected.
+            drop(reply.send(result));
+            pause.await;
+            drop(turn);
+        });
+        answer.await.unwrap_or(Err(Unavailable::Stopping))
+    }
+
+    fn queue(&self, word: Word) -> Arc<Queue<()>> {
+        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, queue)) = queues.iter().find(|(known, _)| *known == word) {
+            return Arc::clone(queue);
+        }
+        let queue = Arc::default();
+        queues.push((word, Arc::clone(&queue)));
+        queue
+    }
+}

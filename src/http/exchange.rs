@@ -1,0 +1,124 @@
+//! Requests and responses, as the handlers see them.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::StatusCode;
+use hyper::body::Incoming;
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};
+
+use crate::server::inspector::Unavailable;
+
+/// The content type of JSON.
+pub(super) const JSON: &str = "application/json";
+
+/// The content type of plain text.
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+
+/// How long a client may take to send a short request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) type Request = hyper::Request<Incoming>;
+pub(super) type Response = hyper::Response<Body>;
+
+/// The body of a response. For a `HEAD` request, only its length is sent.
+pub(super) enum Body {
+    /// A complete body. It counts towards the budget for unsent responses.
+    Whole(Bytes),
+    /// A body that is produced while it is sent. Its producer must bound its memory.
+    Stream(UnsyncBoxBody<Bytes, io::Error>),
+}
+
+/// The kind of an HTTP port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interface {
+    /// `admin.serverPort`: commands, metrics, health checks and the console.
+    Admin,
+    /// `metricsProvider.httpPort`: metrics only.
+    Metrics,
+}
+
+impl fmt::Display for Interface {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Admin => "admin",
+            Self::Metrics => "metrics",
+        })
+    }
+}
+
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+pub(super) struct Peer {
+    /// The port that it connected to.
+    pub(super) interface: Interface,
+    pub(super) address: SocketAddr,
+    /// Whether the connection uses TLS.
+    pub(super) is_secure: bool,
+    /// The subject (RFC 2253) of its verified certificate, if it presented one.
+    pub(super) certificate_subject: Option<String>,
+}
+
+/// The first value of a query parameter, decoded.
+pub(super) fn parameter<'a>(request: &'a Request, name: &str) -> Option<Cow<'a, str>> {
+    let mut pairs = form_urlencoded::parse(request.uri().query()?.as_bytes());
+    pairs.find(|(key, _)| key == name).map(|(_, value)| value)
+}
+
+/// Reads a request body of at most `bytes_max` bytes. The error is the response for the client.
+pub(super) async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Response> {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(error_text(StatusCode::PAYLOAD_TOO_LARGE, format_args!("the request body exceeds {bytes_max} bytes")))
+        }
+        Ok(Err(_)) => Err(error_text(StatusCode::BAD_REQUEST, "the request body is incomplete")),
+        Err(_) => Err(error_text(StatusCode::REQUEST_TIMEOUT, "the request body did not arrive in time")),
+    }
+}
+
+/// A response without a body.
+pub(super) fn empty(status: StatusCode) -> Response {
+    let mut response = Response::new(Body::Whole(Bytes::new()));
+    *response.status_mut() = status;
+    response
+}
+
+/// A response with a complete body.
+pub(super) fn whole(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
+    empty(status).with_header(CONTENT_TYPE, content_type).map(|_| Body::Whole(body.into()))
+}
+
+/// An error response with one line of text.
+pub(super) fn error_text(status: StatusCode, text: impl fmt::Display) -> Response {
+    whole(status, TEXT, format!("{text}\n"))
+}
+
+/// The response to an unsupported method. `allowed` lists the supported ones.
+pub(super) fn method_not_allowed(allowed: &'static str) -> Response {
+    empty(StatusCode::METHOD_NOT_ALLOWED).with_header(ALLOW, allowed)
+}
+
+/// The response if the server cannot report its status.
+pub(super) fn unavailable(reason: Unavailable) -> Response {
+    error_text(StatusCode::SERVICE_UNAVAILABLE, reason)
+}
+
+/// Adds constant headers to a response.
+pub(super) trait WithHeader {
+    #[must_use]
+    fn with_header(self, name: HeaderName, value: &'static str) -> Self;
+}
+
+impl WithHeader for Response {
+    fn with_header(mut self, name: HeaderName, value: &'static str) -> Self {
+        self.headers_mut().insert(name, HeaderValue::from_static(value));
+        self
+    }
+}

@@ -1,0 +1,26 @@
+//! The operator's HTTP interfaces: Apache's admin commands, Prometheus metrics, health checks and the web console.
+//!
+//! They run on one low-priority thread with a Tokio runtime, and never on a thread that serves clients. They start
+//! before the server recovers its data, so that health checks get an answer during a long recovery.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | [`options`] | the startup options, which `config` fills |
+//! | `runtime` | opens the ports, and starts and stops the thread |
+//! | `accept` | accepts connections, with or without TLS, and speaks HTTP on them |
+//! | `connections` | limits the number of connections and closes idle ones |
+//! | `routes` | maps each path to its handler |
+//! | `context` | the state that handlers share, including paced access to the server's status |
+//! | `exchange` | requests and responses |
+//! | `budget` | limits the memory of unsent responses |
+
+mod accept;
+mod budget;
+mod connections;
+mod context;
+mod exchange;
+pub mod options;
+mod routes;
+mod runtime;
+
+pub use runtime::{HttpServer, Interface, StartError};

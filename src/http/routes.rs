@@ -1,0 +1,27 @@
+//! Maps each path to its handler. Paths are compared as sent: they are never decoded or normalized, and no path names
+//! a file.
+
+use std::sync::Arc;
+
+use hyper::{Method, StatusCode};
+
+use super::context::Context;
+use super::exchange::{Interface, Peer, Request, Response, empty, error_text};
+
+/// Handles one request.
+pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Request) -> Response {
+    if request.method() == Method::TRACE {
+        return empty(StatusCode::FORBIDDEN);
+    }
+    let path = request.uri().path().to_owned();
+    match (peer.interface, path.as_str()) {
+        (Interface::Metrics, _) => error_text(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics"),
+        (Interface::Admin, _) => {
+            let commands = &context.options.command_path;
+            error_text(
+                StatusCode::NOT_FOUND,
+                format_args!("not found; the console is at / and the commands at {commands}"),
+            )
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Opens the HTTP ports, and starts and stops the thread that serves them.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+
+use thiserror::Error;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::oneshot;
+
+use super::accept::{self, Port};
+use super::context::Context;
+pub use super::exchange::Interface;
+use super::options::{Options, Transport};
+use crate::rt::limits;
+use crate::rt::listener::{self, BindError};
+use crate::server::inspector::Inspector;
+
+/// Connections that may wait to be accepted on each port.
+const BACKLOG: u32 = 1024;
+
+/// Threads for work that blocks or takes long, such as formatting a large response. They exit when idle.
+const WORKERS_MAX: usize = 4;
+
+/// Why the HTTP interfaces did not start.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// A port could not be opened.
+    #[error("cannot open the {0} port: {1}")]
+    Bind(Interface, BindError),
+    /// The thread or its runtime could not be started.
+    #[error("cannot start the HTTP thread: {0}")]
+    Thread(#[from] io::Error),
+}
+
+/// The running HTTP interfaces. Dropping this closes their ports and connections.
+pub struct HttpServer {
+    context: Arc<Context>,
+    admin_url: Option<(&'static str, SocketAddr)>,
+    metrics_address: Option<SocketAddr>,
+    /// The thread, and the sender whose drop stops it.
+    running: Option<(thread::JoinHandle<()>, oneshot::Sender<()>)>,
+}
+
+impl HttpServer {
+    /// Opens the ports and serves them. Until [`HttpServer::attach`], responses say that the server is starting.
+    /// Returns `None` if no port is open.
+    ///
+    /// # Errors
+    /// If the metrics port or a required admin port cannot be opened.
+    pub fn start(options: Options) -> Result<Option<Self>, StartError> {
+        let sockets = bind(&options)?;
+        if sockets.is_empty() {
+            return Ok(None);
+        }
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(WORKERS_MAX)
+            .thread_name("zoo-http-work")
+            .build()?;
+        let (mut admin_url, mut metrics_address) = (None, None);
+        let context = Arc::new(Context::new(options));
+        for (interface, socket, transport) in sockets {
+            let scheme = if matches!(transport, Transport::Secure(_)) { "https" } else { "http" };
+            match interface {
+                Interface::Admin => admin_url = Some((scheme, socket.local_addr()?)),
+                Interface::Metrics => metrics_address = Some(socket.local_addr()?),
+            }
+            let _in_runtime = runtime.enter();
+            let port = Port { interface, listener: tokio::net::TcpListener::from_std(socket)?, transport };
+            runtime.spawn(accept::run(port, context.clone()));
+        }
+        let (stop, stopped) = oneshot::channel();
+        let thread = limits::spawn_thread("zoo-http", None, move || run(runtime, stopped))?;
+        Ok(Some(Self { context, admin_url, metrics_address, running: Some((thread, stop)) }))
+    }
+
+    /// Connects the interfaces to a server that has started.
+    pub fn attach(&self, inspector: Inspector) {
+        self.context.attach(inspector);
+    }
+
+    /// The scheme (`http` or `https`) and the address of the admin port, if it is open.
+    pub const fn admin_url(&self) -> Option<(&'static str, SocketAddr)> {
+        self.admin_url
+    }
+
+    /// The address of the Prometheus port, if it is open.
+    pub const fn metrics_address(&self) -> Option<SocketAddr> {
+        self.metrics_address
+    }
+}
+
+impl Drop for HttpServer {
+    fn drop(&mut self) {
+        if let Some((thread, stop)) = self.running.take() {
+            drop(stop);
+            // The panic hook has already reported a panic of the thread.
+            let _ = thread.join();
+        }
+    }
+}
+
+fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Transport)>, StartError> {
+    let mut sockets = Vec::new();
+    if let Some(admin) = &options.admin {
+        match listener::bind_for_tokio(admin.address, BACKLOG) {
+            Ok(socket) => sockets.push((Interface::Admin, socket, admin.transport.clone())),
+            Err(error) if admin.is_required => return Err(StartError::Bind(Interface::Admin, error)),
+            Err(error) => tracing::warn!(
+                target: "http",
+                %error,
+                "cannot open the admin port, running without admin commands, health checks and console; \
+                 set admin.serverPort to a free port, or set admin.enableServer=false"
+            ),
+        }
+    }
+    if let Some(address) = options.metrics {
+        let socket = listener::bind_for_tokio(address, BACKLOG);
+        let socket = socket.map_err(|error| StartError::Bind(Interface::Metrics, error))?;
+        sockets.push((Interface::Metrics, socket, Transport::Plain));
+    }
+    Ok(sockets)
+}
+
+fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
+    // The worker threads inherit the priority.
+    limits::lower_priority();
+    let _ = runtime.block_on(stopped);
+    // Shutdown must not wait for a worker that formats a large response.
+    runtime.shutdown_background();
+}
