@@ -108,6 +108,14 @@ impl Config {
             admin,
             metrics: self.http.metrics.map(|listen| address(listen, has_ipv6)),
             command_path: self.http.command_path.clone(),
+            console: http::console::Options {
+                policy: self.http.console.clone(),
+                auth: self.auth_options(),
+                enforced_schemes: self.access.enforced_schemes.clone(),
+                sasl_users: self.security.sasl_users.clone(),
+                client_tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
+                request_bytes_max: self.client.request_len_max as usize,
+            },
             idle_timeout: self.http.idle_timeout,
         }
     }

@@ -4,11 +4,13 @@
 
 use std::time::Duration;
 
+use super::console;
 use super::error::ConfigError;
 use super::listen::{self, Listen};
 use super::notices::NoticeKind;
 use super::security::{self, StoreSettings};
 use super::settings::Settings;
+use crate::http::console::Policy;
 use crate::http::options::Transport;
 use crate::tls::{ClientAuth, Protocol};
 
@@ -31,6 +33,8 @@ pub struct HttpConfig {
     pub metrics: Option<Listen>,
     /// `admin.commandURL`, with a leading slash and no trailing one.
     pub command_path: String,
+    /// `admin.console.*`.
+    pub console: Policy,
     /// `admin.idleTimeout`.
     pub idle_timeout: Duration,
 }
@@ -54,7 +58,8 @@ impl HttpConfig {
         let idle_ms = u64::try_from(settings.lenient_int("admin.idleTimeout", IDLE_TIMEOUT_DEFAULT_MS)).unwrap_or(0);
         // Jetty treats zero as "no timeout". Here it means a day.
         let idle_timeout = if idle_ms > 0 { Duration::from_millis(idle_ms) } else { Duration::from_hours(24) };
-        Ok(Self { admin, metrics: metrics(settings)?, command_path: command_path(settings)?, idle_timeout })
+        let console = console::read(settings)?;
+        Ok(Self { admin, console, metrics: metrics(settings)?, command_path: command_path(settings)?, idle_timeout })
     }
 
     /// Whether any HTTP port is enabled.

@@ -28,6 +28,7 @@
 mod access;
 mod client;
 mod client_tls;
+mod console;
 mod cores;
 mod data_dir;
 mod dynamic;

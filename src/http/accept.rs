@@ -58,7 +58,15 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
             connections.evict();
         } else {
             let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-            let peer = Peer { interface: port.interface, address, is_secure: false, certificate_subject: None };
+            let Ok(local) = socket.local_addr().map(|local| local.ip().to_canonical()) else { continue };
+            let peer = Peer {
+                interface: port.interface,
+                address,
+                local,
+                certificates: Vec::new(),
+                is_secure: false,
+                certificate_subject: None,
+            };
             let (transport, context) = (port.transport.clone(), context.clone());
             connections.spawn(address.ip(), files_max, |activity| serve(socket, transport, peer, activity, context));
         }
@@ -121,9 +129,9 @@ async fn speak_https(
 ) -> io::Result<()> {
     let handshake = TlsAcceptor::from(acceptor.config()).accept(socket);
     let stream = timeout(context.options.idle_timeout, handshake).await??;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let certificate_subject = certificate.and_then(|certificate| tls::subject(certificate));
-    speak_http(stream, Peer { is_secure: true, certificate_subject, ..peer }, activity, context).await
+    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    let certificate_subject = certificates.first().and_then(|certificate| tls::subject(certificate));
+    speak_http(stream, Peer { is_secure: true, certificates, certificate_subject, ..peer }, activity, context).await
 }
 
 async fn speak_http(

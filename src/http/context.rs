@@ -8,6 +8,7 @@ use tokio::sync::Mutex as Queue;
 use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
+use super::console::Console;
 use super::options::Options;
 use crate::admin::Word;
 use crate::rt::clock;
@@ -28,6 +29,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub(super) struct Context {
     pub(super) options: Options,
     pub(super) budget: Budget,
+    pub(super) console: Console,
     /// Plain connections to an admin port that also accepts TLS (`insecure_admin_count`).
     pub(super) insecure_connections: AtomicU64,
     inspector: Mutex<Option<Inspector>>,
@@ -40,6 +42,7 @@ impl Context {
         Self {
             options,
             budget: Budget::default(),
+            console: Console::default(),
             insecure_connections: AtomicU64::new(0),
             inspector: Mutex::default(),
             queues: Mutex::default(),

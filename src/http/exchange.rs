@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};
+use rustls::pki_types::CertificateDer;
 
 use crate::server::inspector::Unavailable;
 
@@ -59,6 +60,10 @@ pub(super) struct Peer {
     /// The port that it connected to.
     pub(super) interface: Interface,
     pub(super) address: SocketAddr,
+    /// The address of this machine that it connected to.
+    pub(super) local: IpAddr,
+    /// Its verified certificate chain; empty if it presented none.
+    pub(super) certificates: Vec<CertificateDer<'static>>,
     /// Whether the connection uses TLS.
     pub(super) is_secure: bool,
     /// The subject (RFC 2253) of its verified certificate, if it presented one.

@@ -12,11 +12,13 @@
 //! | `routes` | maps each path to its handler |
 //! | `context` | the state that handlers share, including paced access to the server's status |
 //! | `exchange` | requests and responses |
+//! | [`console`] | the web console |
 //! | `budget` | limits the memory of unsent responses |
 
 mod accept;
 mod budget;
 mod connections;
+pub mod console;
 mod context;
 mod exchange;
 pub mod options;

@@ -14,6 +14,8 @@ pub struct Options {
     pub metrics: Option<SocketAddr>,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
+    /// The web console.
+    pub console: super::console::Options,
     /// A connection that transfers nothing for this long is closed (`admin.idleTimeout`).
     pub idle_timeout: Duration,
 }

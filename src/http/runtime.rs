@@ -71,6 +71,9 @@ impl HttpServer {
             let port = Port { interface, listener: tokio::net::TcpListener::from_std(socket)?, transport };
             runtime.spawn(accept::run(port, context.clone()));
         }
+        if admin_url.is_some() {
+            runtime.spawn(super::console::keep_sampling(context.clone()));
+        }
         let (stop, stopped) = oneshot::channel();
         let thread = limits::spawn_thread("zoo-http", None, move || run(runtime, stopped))?;
         Ok(Some(Self { context, admin_url, metrics_address, running: Some((thread, stop)) }))

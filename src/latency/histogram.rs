@@ -92,6 +92,19 @@ impl Histogram {
         self.buckets.add(&other.buckets).expect("histograms of equal bounds");
     }
 
+    /// The values that were added after `earlier` was copied from this histogram. Their minimum and maximum are only as
+    /// exact as the buckets. If the histogram was reset in between, returns all its values.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Self {
+        let mut buckets = self.buckets.clone();
+        if self.tally.sum < earlier.tally.sum || buckets.subtract(&earlier.buckets).is_err() {
+            return self.clone();
+        }
+        let (count, sum) = (buckets.len(), self.tally.sum - earlier.tally.sum);
+        let min = if count == 0 { u64::MAX } else { buckets.min() };
+        Self { tally: Tally { count, sum, min, max: buckets.max().min(self.tally.max) }, buckets }
+    }
+
     /// Forgets all values.
     pub fn reset(&mut self) {
         self.tally = Tally::default();

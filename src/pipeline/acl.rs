@@ -242,7 +242,7 @@ fn without_repetitions<'l>(list: &'l AclList<'_>, hash: impl Fn(&[u8]) -> u64) -
 
 /// The ACL as shown to a client with READ but not ADMIN permission. Digest hashes are masked because they allow
 /// password guessing (CVE-2019-0201).
-pub(super) fn masked(entry: &AclEntry) -> AclList<'static> {
+pub fn masked(entry: &AclEntry) -> AclList<'static> {
     let entries: Vec<Acl<'_>> = entry
         .list
         .iter()

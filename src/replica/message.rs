@@ -295,6 +295,8 @@ pub struct EnsembleReport {
     pub outstanding_proposals: u64,
     /// Transactions that were committed under the present leader.
     pub commits: u64,
+    /// The servers with an open election connection to this one. The replica's shell fills this in.
+    pub contacts: Vec<ServerId>,
     /// The leader's learners.
     pub learners: Vec<LearnerReport>,
     /// `sync` requests that wait.

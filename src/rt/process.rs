@@ -1,6 +1,7 @@
 //! Information about the process and the machine, for operators. Rarely called; reads small files in /proc.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
@@ -57,6 +58,17 @@ pub fn folder_bytes(folder: &Path) -> u64 {
             Err(_) => 0,
         })
         .sum()
+}
+
+/// The available bytes and the size of the file system that holds `folder`.
+pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
+    let folder = fs::File::open(folder).ok()?;
+    // SAFETY: an all-zero statvfs is valid, the call writes at most its size, and the descriptor is open.
+    let (failed, found) = unsafe {
+        let mut found: libc::statvfs = std::mem::zeroed();
+        (libc::fstatvfs(folder.as_raw_fd(), &raw mut found) != 0, found)
+    };
+    (!failed).then(|| (found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
 }
 
 /// The number of files that this process has open.

@@ -7,8 +7,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -79,6 +79,8 @@ impl Doorman {
     pub(super) fn open(&mut self, listener: Listener, door: Door) {
         let (listener, close) = (Rc::new(listener), Rc::new(Signal::default()));
         self.open.push(OpenDoor { door, listener: Rc::downgrade(&listener), close: close.clone() });
+        let doors = self.open.iter().filter_map(|open| Some((open.listener.upgrade()?.local_addr(), open.door)));
+        *self.shared.doors.lock().unwrap_or_else(PoisonError::into_inner) = doors.collect();
         let (shared, shards, limits) = (self.shared.clone(), self.shards.clone(), self.limits);
         spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
     }

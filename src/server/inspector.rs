@@ -1,11 +1,14 @@
 //! Read access to a running server for the operator interfaces, which run on other threads.
 
+mod console;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thiserror::Error;
 use tokio::sync::oneshot;
 
+pub use self::console::ClientPort;
 use super::shard::{Gathering, SharedCounts, ToShardInbox};
 use crate::admin::Word;
 use crate::rt::inbox::{Sender, TrySendError};
@@ -13,7 +16,7 @@ use crate::rt::inbox::{Sender, TrySendError};
 /// A handle that asks a running server for its status. Cheap to clone.
 #[derive(Clone)]
 pub struct Inspector {
-    shard: Sender<ToShardInbox>,
+    shards: Arc<[Sender<ToShardInbox>]>,
     shared: Arc<SharedCounts>,
 }
 
@@ -32,8 +35,8 @@ pub enum Unavailable {
 }
 
 impl Inspector {
-    pub(super) const fn new(shard: Sender<ToShardInbox>, shared: Arc<SharedCounts>) -> Self {
-        Self { shard, shared }
+    pub(super) const fn new(shards: Arc<[Sender<ToShardInbox>]>, shared: Arc<SharedCounts>) -> Self {
+        Self { shards, shared }
     }
 
     /// Collects the data that the four-letter command `word` needs, and performs its side effect (`srst`, `crst`).
@@ -48,7 +51,7 @@ impl Inspector {
             return Err(Unavailable::Stopping);
         }
         let (reply, answer) = oneshot::channel();
-        match self.shard.try_send(ToShardInbox::Inspect(word, reply)) {
+        match self.shards[0].try_send(ToShardInbox::Inspect(word, reply)) {
             Ok(()) => answer.await.map_err(|_| Unavailable::Stopping),
             Err(TrySendError::Full(_)) => Err(Unavailable::Unresponsive),
             Err(TrySendError::Closed(_)) => Err(Unavailable::Stopping),

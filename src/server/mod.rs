@@ -41,4 +41,4 @@ pub mod takeover;
 #[cfg(test)]
 mod tests;
 
-pub use shard::{Gathering, Observation};
+pub use shard::{Findings, Gathering, Observation, Survey, Vitals};

@@ -116,7 +116,7 @@ pub struct Server {
     is_direct: bool,
     shared: Arc<SharedCounts>,
     to_replica: Sender<ToReplicaInbox>,
-    to_first_shard: Sender<ToShardInbox>,
+    to_shards: Arc<[Sender<ToShardInbox>]>,
     has_failed: Arc<AtomicBool>,
     log: thread::JoinHandle<Ended>,
     /// The executors of the replica and the shards.
@@ -412,7 +412,7 @@ impl Server {
             is_direct,
             shared: Arc::new(SharedCounts::new(options.cores.shards.len(), replica.published_version())),
             to_replica: senders.replica.clone(),
-            to_first_shard: senders.shards[0].clone(),
+            to_shards: senders.shards.as_slice().into(),
             has_failed: senders.has_failed.clone(),
             log: spawn_log(&options, log_parts, &senders)?,
             executors: Vec::new(),
@@ -458,7 +458,7 @@ impl Server {
 
     /// Returns a handle that reports the server's status to other threads.
     pub fn inspector(&self) -> Inspector {
-        Inspector::new(self.to_first_shard.clone(), self.shared.clone())
+        Inspector::new(self.to_shards.clone(), self.shared.clone())
     }
 
     /// Returns a function that starts a clean shutdown from any thread. The server finishes the accepted requests, and

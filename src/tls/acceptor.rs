@@ -7,8 +7,9 @@ use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{
     CipherSuiteCommon, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite, version,
 };
@@ -54,6 +55,8 @@ impl Protocol {
 #[derive(Clone)]
 pub struct Acceptor {
     config: Arc<ServerConfig>,
+    /// The verifier in `config`; `None` if clients are not asked for a certificate.
+    trust: Option<Arc<Trust>>,
     key_blocks_max: u64,
 }
 
@@ -130,20 +133,33 @@ impl Acceptor {
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&versions)
             .map_err(|_| TlsError::NoProtocol)?;
-        let builder = if client_auth == ClientAuth::None {
-            builder.with_no_client_auth()
+        let (builder, trust) = if client_auth == ClientAuth::None {
+            (builder.with_no_client_auth(), None)
         } else {
             if trusted.is_empty() {
                 return Err(TlsError::NobodyTrusted);
             }
             let trust = Trust::new(trusted, client_auth == ClientAuth::Need, provider)
                 .map_err(|(at, problem)| TlsError::Trusted(at + 1, problem))?;
-            builder.with_client_cert_verifier(Arc::new(trust))
+            let trust = Arc::new(trust);
+            (builder.with_client_cert_verifier(trust.clone()), Some(trust))
         };
         let mut config = builder.with_cert_resolver(Arc::new(keys));
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Self { config: Arc::new(config), key_blocks_max: KEY_BLOCKS_MAX })
+        Ok(Self { config: Arc::new(config), trust, key_blocks_max: KEY_BLOCKS_MAX })
+    }
+
+    /// Whether a handshake fails without a client certificate.
+    pub fn requires_certificate(&self) -> bool {
+        self.trust.as_ref().is_some_and(|trust| trust.client_auth_mandatory())
+    }
+
+    /// Whether a handshake would accept this certificate chain now. The caller must know from another handshake that
+    /// the client has the private key.
+    pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let (Some(trust), [own, issuers @ ..]) = (&self.trust, chain) else { return false };
+        trust.verify_client_cert(own, issuers, UnixTime::now()).is_ok()
     }
 
     /// Lowers the data limit per key that [`Acceptor::new`] sets, for tests.

@@ -17,12 +17,14 @@
 //!   outnumber the live ones.
 //! - The counters match the stored words.
 
+mod census;
 mod paths;
 mod small_vec;
 mod watchers;
 
 use std::collections::BTreeMap;
 
+pub use self::census::WatchCounts;
 use self::paths::{IndexEntry, PathSlot, Paths};
 use self::small_vec::SmallVec32;
 use crate::wire::watch_event::EventType;

@@ -167,6 +167,11 @@ impl Paths {
         &self.entries[slot.0 as usize].path
     }
 
+    /// Like `path`, for a slot that may not exist.
+    pub(super) fn get(&self, slot: PathSlot) -> Option<&str> {
+        self.entries.get(slot.0 as usize).map(|entry| &*entry.path)
+    }
+
     /// The watchers of a slot. Empty if the slot no longer exists: a watcher's list may refer to slots that were freed
     /// when the table emptied.
     pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {

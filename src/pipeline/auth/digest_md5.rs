@@ -40,6 +40,12 @@ impl Users {
     pub const fn new(passwords: BTreeMap<String, String>) -> Self {
         Self(passwords)
     }
+
+    /// Whether this is the user's password. The duration reveals neither the password nor whether the user exists.
+    pub fn has_password(&self, user: &str, password: &str) -> bool {
+        let known = self.0.get(user);
+        is_equal(&Md5::digest(known.map_or("", String::as_str)), &Md5::digest(password)) && known.is_some()
+    }
 }
 
 impl fmt::Debug for Users {

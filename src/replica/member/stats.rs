@@ -59,6 +59,7 @@ impl Stats {
             elections: self.elections,
             outstanding_proposals: 0,
             commits: self.commits,
+            contacts: Vec::new(),
             learners: Vec::new(),
             pending_syncs: 0,
             digest_mismatches,

@@ -109,6 +109,11 @@ impl Peers {
         self.votes.notify(to, bytes);
     }
 
+    /// The servers with an open election connection to this one.
+    pub(super) fn contacts(&self) -> Vec<ServerId> {
+        self.votes.contacts()
+    }
+
     /// [`Action::Listen`](crate::replica::Action::Listen).
     pub(super) fn listen(&self, open: bool) {
         self.links.listen(open);

@@ -149,6 +149,10 @@ impl Votes {
         votes
     }
 
+    pub(super) fn contacts(&self) -> Vec<ServerId> {
+        self.peers.borrow().iter().filter(|(_, peer)| peer.connection.is_some()).map(|(id, _)| *id).collect()
+    }
+
     /// Adds listeners.
     fn open(self: &Rc<Self>, listeners: Vec<Listener>) {
         for listener in listeners {

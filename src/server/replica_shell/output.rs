@@ -108,6 +108,9 @@ impl Output {
             ToShard::Answer(ask, gathered) => {
                 let gathered = Arc::make_mut(gathered);
                 self.watch.add_to(ask.question, gathered);
+                if let (Some(ensemble), Some(peers)) = (&mut gathered.replica.ensemble, &self.peers) {
+                    ensemble.contacts = peers.contacts();
+                }
                 match ask.question {
                     Question::ResetStats => self.measure(Meters::reset),
                     Question::Stats => self.measure(|meters| gathered.parts.extend(meters.parts())),

@@ -284,7 +284,7 @@ fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     told
 }
 
-fn connection_status(
+pub(super) fn connection_status(
     connection: &Connection,
     sessionless_timeout: Duration,
     wall_of: impl Fn(Instant) -> WallTime,

@@ -37,12 +37,14 @@ mod secured;
 mod serve;
 pub(super) mod slots;
 mod stats;
+mod survey;
 mod turn;
+mod vitals;
 mod watch_budget;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -64,6 +66,7 @@ use crate::rt::listener::Accepted;
 use crate::time::Instant;
 use crate::tree::Version;
 use crate::watch::{WatchTable, Watcher};
+use crate::wire::acl::Id;
 
 use super::messages::ToReplicaInbox;
 use super::options::ShardOptions;
@@ -80,7 +83,9 @@ use multis::Multis;
 use rounds::Rounds;
 use slots::Slots;
 use stats::ShardStats;
+pub use survey::{Findings, Survey};
 use turn::Turn;
+pub use vitals::Vitals;
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
@@ -97,6 +102,10 @@ pub(super) enum ToShardInbox {
     Replica(ToShard),
     /// A new connection and the kind of port that accepted it.
     Accepted(Accepted, Door),
+    /// A connection from the web console, with the identities that its user has proved. It is not counted yet.
+    Authenticated(Accepted, Vec<Id<'static>>),
+    /// A survey for the web console, and the channel for its result.
+    Survey(Survey, oneshot::Sender<Findings>),
     /// The lease was renewed while connections waited for it.
     LeaseRenewed,
     /// The ticket and output of a four-letter command, from a helper thread.
@@ -130,6 +139,8 @@ pub(super) struct SharedCounts {
     pub(super) watch_bytes: Vec<AtomicUsize>,
     /// Until when shards may answer clients.
     pub(super) lease: Lease,
+    /// The open client ports.
+    pub(super) doors: Mutex<Vec<(SocketAddr, Door)>>,
     /// The client port after a reconfiguration; 0 if unchanged.
     pub(super) client_port: AtomicU16,
     /// The ensemble's configuration, once it has changed. Only changes and four-letter commands take the lock.
@@ -283,7 +294,16 @@ impl Shard {
         let mut messages = std::mem::take(&mut self.inbox.borrow_mut().messages);
         for message in messages.drain(..) {
             match message {
-                ToShardInbox::Accepted(accepted, door) => self.clone().adopt(accepted, door),
+                ToShardInbox::Accepted(accepted, door) => {
+                    let identities = vec![auth::ip_identity(accepted.peer.ip())];
+                    self.clone().adopt(accepted, door, identities);
+                }
+                ToShardInbox::Authenticated(accepted, identities) => {
+                    self.shared.per_address.enter(accepted.peer.ip(), Door::Plain, 0);
+                    self.shared.entered(usize::from(self.number));
+                    self.clone().adopt(accepted, Door::Plain, identities);
+                }
+                ToShardInbox::Survey(survey, reply) => self.clone().survey(survey, reply),
                 ToShardInbox::Replica(message) => self.hear(message),
                 ToShardInbox::LeaseRenewed => self.lease_renewed(clock::now()),
                 ToShardInbox::Text(ticket, text) => self.tell_askers(ticket, text),
@@ -486,13 +506,13 @@ impl Shard {
     }
 
     /// Takes over a new connection.
-    fn adopt(self: Rc<Self>, accepted: Accepted, door: Door) {
+    fn adopt(self: Rc<Self>, accepted: Accepted, door: Door, identities: Vec<Id<'static>>) {
         if self.state.borrow().is_stopping {
             return;
         }
         let number = self.number;
         let stream = Rc::new(crate::rt::socket::Stream::adopt(accepted));
-        let identities = Identities::new(vec![auth::ip_identity(stream.peer().ip())]);
+        let identities = Identities::new(identities);
         let (now, since) = (clock::now(), clock::wall());
         let slot = {
             let state = &mut *self.state.borrow_mut();

@@ -44,6 +44,11 @@ impl<T> Slots<T> {
         self.slots.get_mut(slot as usize)?.thing.as_mut()
     }
 
+    /// Whether the slot exists, free or taken. Slots are numbered from 0 without gaps.
+    pub(in crate::server) fn has_slot(&self, slot: u32) -> bool {
+        (slot as usize) < self.slots.len()
+    }
+
     pub(in crate::server) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..).zip(&self.slots).filter_map(|(slot, entry)| Some((slot, entry.thing.as_ref()?)))
     }

@@ -1,0 +1,156 @@
+//! Decides whether a browser may use the tree, and with which identities.
+//!
+//! The console must not be a way around the client ports. A browser gets access only if a ZooKeeper client at its
+//! address could connect to one of them, with the same TLS and the same certificate. It then has that client's
+//! identities, and `enforce.auth` applies.
+
+use std::net::IpAddr;
+
+use hyper::StatusCode;
+use serde_json::json;
+
+use super::options::Options;
+use super::origin;
+use super::reply::{Failure, Reply, ok, read_form};
+use super::state::lock;
+use crate::http::context::Context;
+use crate::http::exchange::{Peer, Request};
+use crate::pipeline::auth;
+use crate::rt::clock;
+use crate::server::inspector::ClientPort;
+use crate::wire::acl::Id;
+
+/// The header with the token of a login.
+const TOKEN: &str = "x-zoo-login";
+
+/// Maximum size of a login request, which also bounds the memory of a login.
+const LOGIN_BYTES_MAX: usize = 4096;
+
+/// Headers that show that the peer is a proxy.
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+
+/// The identities of the user, if a client with them would be served.
+pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
+    let identities = identities(context, peer, request)?;
+    if !is_sufficient(&context.options.console, &identities) {
+        let message = "This server requires clients to authenticate. Log in to see znodes.";
+        return Err(Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_REQUIRED", message));
+    }
+    Ok(identities)
+}
+
+/// `GET identity`: who the user is, and how the user can log in.
+pub(super) fn identity(context: &Context, peer: &Peer, request: &Request) -> Reply {
+    let (options, identities) = (&context.options.console, identities(context, peer, request)?);
+    let name = |id: &Id<'_>| match id.id.split_once(':') {
+        Some((user, _hash)) if id.scheme == "digest" => json!({ "scheme": id.scheme, "name": user }),
+        _ => json!({ "scheme": id.scheme, "name": id.id }),
+    };
+    let schemes = [("digest", options.auth.digest_enabled), ("sasl", options.sasl_users.is_some())];
+    Ok(ok(&json!({
+        "identities": identities.iter().map(name).collect::<Vec<_>>(),
+        "schemes": schemes.iter().filter(|(_, is_enabled)| *is_enabled).map(|(name, _)| name).collect::<Vec<_>>(),
+        "mayWrite": options.policy.may_write,
+    })))
+}
+
+/// `POST login` with `scheme`, `user` and `password`. Returns a token.
+pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> Reply {
+    connection_identities(context, peer, &request)?;
+    let (options, address) = (&context.options.console, peer.address.ip());
+    if !lock(&context.console.logins).admit(address, clock::now()) {
+        let message = "There were too many logins from your address. Wait a few seconds and try again.";
+        return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_LOGINS", message));
+    }
+    let form = read_form(request, LOGIN_BYTES_MAX).await?;
+    let (scheme, user, password) = (form.get("scheme")?, form.get("user")?, form.get("password")?);
+    let proved = match (scheme.as_str(), &options.sasl_users) {
+        ("digest", _) => {
+            auth::authenticate("digest", format!("{user}:{password}").as_bytes(), address, &options.auth).ok()
+        }
+        ("sasl", Some(users)) if users.has_password(&user, &password) => {
+            Some(auth::sasl_identities(&user, &options.auth))
+        }
+        _ => None,
+    };
+    let Some(identities) = proved else {
+        tracing::warn!(target: "http", peer = %peer.address, "console login failed");
+        return Err(Failure::forbidden("LOGIN_FAILED", "The user or the password is wrong."));
+    };
+    Ok(ok(&json!({ "token": lock(&context.console.logins).open(address, identities, clock::now()) })))
+}
+
+/// `POST logout`. The token is the only proof that this needs.
+pub(super) fn logout(context: &Context, request: &Request) -> Reply {
+    let token = request.headers().get(TOKEN).ok_or_else(|| Failure::invalid("The request has no login."))?;
+    lock(&context.console.logins).close(token.as_bytes());
+    Ok(ok(&json!({})))
+}
+
+fn is_sufficient(options: &Options, identities: &[Id<'_>]) -> bool {
+    let enforced = &options.enforced_schemes;
+    enforced.is_empty() || identities.iter().any(|id| enforced.contains(id.scheme.as_ref()))
+}
+
+/// The identities of the connection and of the login.
+fn identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
+    let mut identities = connection_identities(context, peer, request)?;
+    if let Some(token) = request.headers().get(TOKEN) {
+        let login = lock(&context.console.logins).find(token.as_bytes(), peer.address.ip(), clock::now());
+        let expired = || Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_EXPIRED", "Your login has expired.");
+        login.ok_or_else(expired)?.into_iter().for_each(|id| auth::add_identity(&mut identities, id));
+    }
+    Ok(identities)
+}
+
+fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
+    let options = &context.options.console;
+    if !options.policy.may_browse {
+        return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
+    }
+    let sample = lock(&context.console.history).latest()?;
+    let members = sample.vitals.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
+    let addresses = members.flat_map(|member| member.addresses.iter().map(|own| &own.quorum).chain(&member.client));
+    let names = addresses.map(|address| &address.host).chain(&sample.vitals.about.told.environment.host_name);
+    origin::check(request.headers(), names.chain(&options.policy.hosts).map(String::as_str))?;
+    let is_proxy = PROXY_HEADERS.iter().any(|name| request.headers().contains_key(*name));
+    admit(options, &context.inspector()?.client_ports(), peer, is_proxy)
+}
+
+/// Applies the rules of the client ports. A proxy's address and certificate say nothing about its users.
+pub(super) fn admit(
+    options: &Options,
+    ports: &[ClientPort],
+    peer: &Peer,
+    is_proxy: bool,
+) -> Result<Vec<Id<'static>>, Failure> {
+    let can_reach = |listen: IpAddr| {
+        listen.is_unspecified() || !is_proxy && (listen == peer.local || peer.address.ip().is_loopback())
+    };
+    let ports: Vec<_> = ports.iter().filter(|port| can_reach(port.address.ip().to_canonical())).collect();
+    if ports.is_empty() {
+        let message = "The client port does not listen on the network that you are using, so the console does not show \
+                       znodes there either. Connect to the client port's address, for example through an SSH tunnel.";
+        return Err(Failure::forbidden("CLIENT_PORT_UNREACHABLE", message));
+    }
+    let tls = options.client_tls.as_ref().filter(|_| peer.is_secure && ports.iter().any(|port| port.accepts_tls));
+    // The admin port has a trust store of its own. Only that of the client port can grant an identity.
+    let subject = peer.certificate_subject.as_ref();
+    let subject = subject.filter(|_| !is_proxy && tls.is_some_and(|tls| tls.trusts(&peer.certificates)));
+    if !ports.iter().any(|port| port.accepts_plaintext) {
+        let Some(tls) = tls else {
+            let message =
+                "The client port requires TLS, so the console shows znodes only over HTTPS (admin.forceHttps).";
+            return Err(Failure::forbidden("TLS_REQUIRED", message));
+        };
+        if tls.requires_certificate() && subject.is_none() {
+            let message = "The client port requires a certificate. Your browser must present one that ssl.trustStore \
+                           trusts, and the admin port must ask for it (admin.needClientAuth).";
+            return Err(Failure::forbidden("CERTIFICATE_REQUIRED", message));
+        }
+    }
+    let mut identities = if is_proxy { Vec::new() } else { vec![auth::ip_identity(peer.address.ip())] };
+    let proved = subject.into_iter().flat_map(|subject| auth::x509_identities(subject, &options.auth));
+    proved.for_each(|id| auth::add_identity(&mut identities, id));
+    Ok(identities)
+}

@@ -1,0 +1,199 @@
+//! The last hour of this server, in bounded memory.
+//!
+//! The server's histograms are cumulative. A point holds the difference between two samples, so its percentiles
+//! describe only that interval. Points are stored as JSON, because the page is their only reader.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+
+use super::report::Space;
+use crate::latency::{Histogram, Kind, Stage};
+use crate::replica::message::Standing;
+use crate::server::Vitals;
+use crate::server::inspector::Unavailable;
+use crate::time::{Instant, WallTime};
+
+/// Maximum number of events. The oldest is dropped.
+const EVENTS_MAX: usize = 32;
+
+/// Slow syncs within this time are listed as one event.
+const SLOW_SYNCS_TOGETHER_MS: i64 = 60_000;
+
+/// This server at one moment.
+pub(super) struct Sample {
+    pub(super) at: Instant,
+    pub(super) wall: WallTime,
+    pub(super) vitals: Vitals,
+    /// The fuller one of the log's and the snapshots' file systems.
+    pub(super) disk: Option<Space>,
+}
+
+/// A period that the page can show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Range {
+    /// Five minutes, with every sample.
+    Minutes,
+    /// One hour, with one point for about ten seconds.
+    Hour,
+}
+
+impl Range {
+    /// The shortest interval of a point. It is below the nominal one, because samples are never exactly on time.
+    const fn step(self) -> Duration {
+        Duration::from_millis(if matches!(self, Self::Minutes) { 500 } else { 9500 })
+    }
+
+    const fn length(self) -> Duration {
+        Duration::from_secs(if matches!(self, Self::Minutes) { 300 } else { 3600 })
+    }
+}
+
+/// The points of one range. It holds at most `length / step` points of at most 2 KiB.
+#[derive(Default)]
+struct Track {
+    /// The sample at the end of the last point.
+    baseline: Option<Arc<Sample>>,
+    points: VecDeque<(Instant, Box<str>)>,
+}
+
+enum Event {
+    /// The server took a role.
+    Role(String),
+    SlowSyncs(u64),
+}
+
+/// See the module documentation.
+#[derive(Default)]
+pub(super) struct History {
+    latest: Option<Arc<Sample>>,
+    /// Why the last attempt to take a sample failed.
+    failure: Option<Unavailable>,
+    tracks: [Track; 2],
+    events: VecDeque<(WallTime, Event)>,
+    /// When a slow sync was last counted.
+    pub(super) slow_sync_at: Option<Instant>,
+}
+
+impl History {
+    /// The newest sample, unless the server has not responded since.
+    pub(super) fn latest(&self) -> Result<Arc<Sample>, Unavailable> {
+        self.failure.map_or_else(|| self.latest.clone().ok_or(Unavailable::Starting), Err)
+    }
+
+    pub(super) fn add(&mut self, sample: Result<Sample, Unavailable>) {
+        self.failure = sample.as_ref().err().copied();
+        let Ok(sample) = sample.map(Arc::new) else { return };
+        self.note_events(&sample);
+        for range in [Range::Minutes, Range::Hour] {
+            self.tracks[range as usize].add(range, &sample);
+        }
+        self.latest = Some(sample);
+    }
+
+    /// The points after `since` as a JSON array. Each has its time in the field `at`, in the unit of `since`.
+    pub(super) fn points(&self, range: Range, since_ms: u64) -> String {
+        let points = self.tracks[range as usize].points.iter().filter(|(at, _)| at.as_millis() > since_ms);
+        format!("[{}]", points.map(|(_, point)| &**point).collect::<Vec<_>>().join(","))
+    }
+
+    /// The events, newest first.
+    pub(super) fn events(&self) -> Value {
+        let event = |(wall, event): &(WallTime, Event)| match event {
+            Event::Role(text) => json!({ "wall": wall.0, "kind": "role", "text": text }),
+            Event::SlowSyncs(1) => json!({ "wall": wall.0, "kind": "slow", "text": "A log sync was slow" }),
+            Event::SlowSyncs(count) => {
+                json!({ "wall": wall.0, "kind": "slow", "text": format!("{count} log syncs were slow") })
+            }
+        };
+        self.events.iter().rev().map(event).collect()
+    }
+
+    fn note_events(&mut self, sample: &Sample) {
+        let (vitals, before) = (&sample.vitals, self.latest.as_ref().map(|sample| &sample.vitals));
+        let slow = increase(vitals.slow_syncs, before.map_or(0, |before| before.slow_syncs));
+        let role = role_text(vitals);
+        if before.is_none_or(|before| role_text(before) != role) {
+            let wall = WallTime(sample.wall.0 - sample.at.since(vitals.since).as_millis() as i64);
+            self.events.push_back((wall, Event::Role(role)));
+        }
+        if slow > 0 {
+            self.slow_sync_at = Some(sample.at);
+            match self.events.back_mut() {
+                Some((wall, Event::SlowSyncs(count))) if sample.wall.0 - wall.0 < SLOW_SYNCS_TOGETHER_MS => {
+                    *count += slow;
+                }
+                _ => self.events.push_back((sample.wall, Event::SlowSyncs(slow))),
+            }
+        }
+        self.events.drain(..self.events.len().saturating_sub(EVENTS_MAX));
+    }
+}
+
+impl Track {
+    fn add(&mut self, range: Range, sample: &Arc<Sample>) {
+        if self.baseline.as_ref().is_some_and(|baseline| sample.at.since(baseline.at) < range.step()) {
+            return;
+        }
+        if let Some(baseline) = self.baseline.replace(sample.clone()) {
+            self.points.push_back((sample.at, point(&baseline, sample).to_string().into()));
+        }
+        while self.points.pop_front_if(|(at, _)| sample.at.since(*at) > range.length()).is_some() {}
+    }
+}
+
+fn role_text(vitals: &Vitals) -> String {
+    let Some((report, _)) = &vitals.ensemble else { return "Started as a standalone server".to_owned() };
+    let (leader, epoch) = (report.leader.map_or(0, |leader| leader.0), report.epoch.0);
+    match vitals.standing {
+        Standing::Leading => format!("Became the leader of epoch {epoch}"),
+        Standing::Following => format!("Began to follow server {leader} in epoch {epoch}"),
+        Standing::Observing => format!("Began to observe server {leader} in epoch {epoch}"),
+        Standing::ReadOnly => "Began to serve only reads, without a leader".to_owned(),
+        Standing::Looking | Standing::Standalone => "Began to look for a leader".to_owned(),
+    }
+}
+
+/// The increase of a counter that `srst` may have reset.
+fn increase(now: u64, before: u64) -> u64 {
+    now.checked_sub(before).unwrap_or(now)
+}
+
+fn point(start: &Sample, end: &Sample) -> Value {
+    let (before, now) = (&start.vitals, &end.vitals);
+    let earlier = |name| before.operations.iter().find(|(known, _)| *known == name).map(|(_, histogram)| histogram);
+    let operations = now.operations.iter().map(|(name, histogram)| (name, interval(histogram, earlier(name))));
+    let stages = Stage::ALL
+        .iter()
+        .filter_map(|&stage| Some((stage.name(), interval(now.stages.get(stage)?, before.stages.get(stage)))));
+    let kind = |kind| interval(&now.operations.of_kind(kind), Some(&before.operations.of_kind(kind)));
+    json!({
+        "at": end.at.as_millis(),
+        "ms": end.at.since(start.at).as_millis() as u64,
+        "kinds": object([("read", kind(Kind::Read)), ("write", kind(Kind::Update))].into_iter()),
+        "operations": object(operations),
+        "stages": object(stages),
+        "connections": now.connections,
+        "sessions": now.sessions,
+        "watches": now.watches,
+        "znodes": now.znodes,
+        "slowSyncs": increase(now.slow_syncs, before.slow_syncs),
+    })
+}
+
+fn object<'a>(series: impl Iterator<Item = (&'a str, Option<[u64; 5]>)>) -> Map<String, Value> {
+    series.filter_map(|(name, values)| Some((name.to_owned(), json!(values?)))).collect()
+}
+
+/// The count, p50, p99, p99.9 and maximum of the values after `before`, in microseconds. `None` if there are none.
+pub(super) fn interval(now: &Histogram, before: Option<&Histogram>) -> Option<[u64; 5]> {
+    if before.is_some_and(|before| before.tally() == now.tally()) {
+        return None;
+    }
+    let difference = before.map(|before| now.since(before));
+    let values = difference.as_ref().unwrap_or(now);
+    let (count, max) = (values.tally().count, values.tally().max());
+    (count > 0).then(|| [count, values.quantile(0.5), values.quantile(0.99), values.quantile(0.999), max])
+}

@@ -1,0 +1,106 @@
+//! The logins of the tree browser, and the limit on attempts. A login holds identities, never a password.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+
+use crate::rt::process;
+use crate::time::Instant;
+use crate::wire::acl::Id;
+
+/// Maximum number of logins. Beyond it, the address with the most logins loses its least recently used one.
+pub(super) const LOGINS_MAX: usize = 256;
+
+/// A login ends when it is not used for this long, and at the latest after [`AGE_MAX`].
+pub(super) const IDLE_MAX: Duration = Duration::from_mins(30);
+const AGE_MAX: Duration = Duration::from_hours(12);
+
+/// An address may make this many attempts at once, and then one per [`ATTEMPT_PERIOD`]. Every attempt counts, because a
+/// wrong `digest` password is not an error.
+pub(super) const ATTEMPT_BURST: u32 = 10;
+pub(super) const ATTEMPT_PERIOD: Duration = Duration::from_secs(6);
+
+/// Addresses share this many limits. That bounds the memory, and the rate of an attacker who has many addresses.
+const BUCKETS: usize = 64;
+
+struct Login {
+    /// The hash of the token, so that the time of a comparison reveals nothing about it.
+    token: [u8; 32],
+    address: IpAddr,
+    identities: Vec<Id<'static>>,
+    begun: Instant,
+    used: Instant,
+}
+
+/// See the module documentation.
+pub(super) struct Logins {
+    open: Vec<Login>,
+    /// When each bucket has recovered from all its attempts.
+    recovered: [Instant; BUCKETS],
+    /// Keeps attackers from choosing the bucket of another address.
+    salt: [u8; 16],
+}
+
+impl Default for Logins {
+    fn default() -> Self {
+        Self { open: Vec::new(), recovered: [Instant::default(); BUCKETS], salt: process::random_bytes() }
+    }
+}
+
+impl Logins {
+    /// Counts an attempt. Returns false if the address has made too many.
+    pub(super) fn admit(&mut self, address: IpAddr, now: Instant) -> bool {
+        let hash = Sha256::new().chain_update(self.salt);
+        let hash = match address {
+            IpAddr::V4(address) => hash.chain_update(address.octets()),
+            // One IPv6 host usually has a whole /64.
+            IpAddr::V6(address) => hash.chain_update(&address.octets()[..8]),
+        };
+        let recovered = &mut self.recovered[usize::from(hash.finalize()[0]) % BUCKETS];
+        let next = (*recovered).max(now) + ATTEMPT_PERIOD;
+        let is_allowed = next.since(now) <= ATTEMPT_PERIOD * ATTEMPT_BURST;
+        if is_allowed {
+            *recovered = next;
+        }
+        is_allowed
+    }
+
+    /// Starts a login and returns its token, which is valid only from `address`.
+    pub(super) fn open(&mut self, address: IpAddr, identities: Vec<Id<'static>>, now: Instant) -> String {
+        self.expire(now);
+        if self.open.len() >= LOGINS_MAX {
+            let rank = |index: &usize| {
+                let login = &self.open[*index];
+                (self.open.iter().filter(|other| other.address == login.address).count(), now.since(login.used))
+            };
+            let victim = (0..self.open.len()).max_by_key(rank).unwrap_or(0);
+            self.open.swap_remove(victim);
+        }
+        let token: String = process::random_bytes::<32>().iter().map(|byte| format!("{byte:02x}")).collect();
+        self.open.push(Login { token: hash(token.as_bytes()), address, identities, begun: now, used: now });
+        token
+    }
+
+    /// The identities of a login, if it is still valid.
+    pub(super) fn find(&mut self, token: &[u8], address: IpAddr, now: Instant) -> Option<Vec<Id<'static>>> {
+        self.expire(now);
+        let token = hash(token);
+        let login = self.open.iter_mut().find(|login| login.token == token && login.address == address)?;
+        login.used = now;
+        Some(login.identities.clone())
+    }
+
+    pub(super) fn close(&mut self, token: &[u8]) {
+        let token = hash(token);
+        self.open.retain(|login| login.token != token);
+    }
+
+    fn expire(&mut self, now: Instant) {
+        self.open.retain(|login| now.since(login.used) < IDLE_MAX && now.since(login.begun) < AGE_MAX);
+    }
+}
+
+fn hash(token: &[u8]) -> [u8; 32] {
+    Sha256::digest(token).into()
+}

@@ -1,0 +1,80 @@
+//! The web console: one self-contained page at `/`, and its JSON API below `/console/api/`.
+//!
+//! The status views show what the admin commands also show, so they need no login. The tree browser shows znodes, so it
+//! treats its user as a ZooKeeper client at the browser's address.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `page` | assembles the page from the files in `page/`, and sets the security headers |
+//! | `options`, `state`, `reply` | startup options; shared state; JSON responses and errors |
+//! | `sampler`, `history` | sample this server in the background, and keep the last hour |
+//! | `report`, `probe`, `peers` | a member's status; how to ask another member; when and where to ask |
+//! | `ensemble`, `verdict` | combine all evidence into the state of each member, and into one sentence |
+//! | `overview` | the response that the page polls |
+//! | `clients`, `paging` | sessions, connections and watches; pages of long lists |
+//! | `origin`, `access`, `logins` | reject requests of other sites; apply the rules of the client ports; logins |
+//! | `tree`, `edit` | read znodes and quotas; write through a client connection |
+
+mod access;
+mod clients;
+mod edit;
+mod ensemble;
+mod history;
+mod logins;
+mod options;
+mod origin;
+mod overview;
+mod page;
+mod paging;
+mod peers;
+mod probe;
+mod reply;
+mod report;
+mod sampler;
+mod state;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod verdict;
+
+use std::sync::Arc;
+
+use hyper::{Method, StatusCode};
+
+use self::reply::Failure;
+use super::context::Context;
+use super::exchange::{Peer, Request, Response, method_not_allowed};
+
+pub use self::options::{Endpoint, Options, Policy};
+pub(super) use self::sampler::keep_sampling;
+pub(super) use self::state::Console;
+
+/// Whether [`respond`] handles this path.
+pub(super) fn owns(path: &str) -> bool {
+    path == "/" || path.starts_with("/console/api/")
+}
+
+/// Handles a request for the page or its API.
+pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Request) -> Response {
+    let path = request.uri().path().to_owned();
+    let name = path.strip_prefix("/console/api/");
+    let result = match name {
+        Some("login" | "logout" | "edit") if request.method() != Method::POST => Ok(method_not_allowed("POST")),
+        Some("login") => access::login(context, peer, request).await,
+        Some("logout") => access::logout(context, &request),
+        Some("edit") => edit::edit(context, peer, request).await,
+        _ if !matches!(*request.method(), Method::GET | Method::HEAD) => Ok(method_not_allowed("GET, HEAD")),
+        None => Ok(page::page()),
+        Some("overview") => overview::overview(context, &request).await,
+        Some("member") => overview::member(context).await,
+        Some("sessions") => clients::sessions(context, &request).await,
+        Some("session") => clients::session(context, &request).await,
+        Some("watches") => clients::watches(context, &request).await,
+        Some("identity") => access::identity(context, peer, &request),
+        Some("znode") => tree::znode(context, peer, &request).await,
+        Some("children") => tree::children(context, peer, &request).await,
+        Some("quotas") => tree::quotas(context, peer, &request).await,
+        Some(_) => Err(Failure::new(StatusCode::NOT_FOUND, "NOT_FOUND", "The console has no such endpoint.")),
+    };
+    page::protect(result.unwrap_or_else(Failure::into_response))
+}

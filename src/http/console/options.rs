@@ -1,0 +1,48 @@
+//! The startup options of the console.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ids::ServerId;
+use crate::pipeline::auth;
+use crate::pipeline::auth::digest_md5::Users;
+use crate::quorum::HostPort;
+use crate::tls::Acceptor;
+
+/// The console's own keys, and the rules of the client ports that it applies to its users.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// `admin.console.*`.
+    pub policy: Policy,
+    /// Authentication and access control.
+    pub auth: auth::Options,
+    /// A user needs an identity of one of these schemes (`enforce.auth.schemes`). Empty: not enforced.
+    pub enforced_schemes: BTreeSet<String>,
+    /// The users of SASL DIGEST-MD5, if it is configured.
+    pub sasl_users: Option<Users>,
+    /// The TLS configuration of the client ports.
+    pub client_tls: Option<Acceptor>,
+    /// `jute.maxbuffer`.
+    pub request_bytes_max: usize,
+}
+
+/// The keys `admin.console.*`.
+#[derive(Clone, Debug, Default)]
+pub struct Policy {
+    /// Whether the tree browser is enabled.
+    pub may_browse: bool,
+    /// Whether the tree browser can change znodes.
+    pub may_write: bool,
+    /// Further host names under which the tree browser works, in lower case. `*` matches any prefix.
+    pub hosts: Vec<String>,
+    /// Where to ask members for their status, instead of the addresses that the console would choose.
+    pub members: BTreeMap<ServerId, Endpoint>,
+}
+
+/// A port that reports the status of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Endpoint {
+    /// A plaintext client port, which answers `srvr`.
+    Client(HostPort),
+    /// The admin port of a `zoo-server`, with plain HTTP.
+    Admin(HostPort),
+}

@@ -1,0 +1,50 @@
+//! Rejects requests that another web site makes through the operator's browser.
+//!
+//! The browser's address and certificate are credentials, and the browser presents them for any site.
+//!
+//! - **Cross-site requests.** A request needs the header `X-Zoo-Console`. A browser sends it to another origin only
+//!   after a CORS preflight, which this server never approves. No cookie is used.
+//! - **DNS rebinding.** An attacker can point a name of their own at this server, and so share its origin. The `Host`
+//!   header must therefore be an IP address or a name that the operator controls.
+
+use std::net::IpAddr;
+
+use hyper::HeaderMap;
+use hyper::header::{HOST, ORIGIN};
+
+use super::reply::Failure;
+
+/// Checks the headers of a request. `names` are the host names of this server; `*` in one matches any prefix.
+pub(super) fn check<'a>(headers: &HeaderMap, names: impl IntoIterator<Item = &'a str>) -> Result<(), Failure> {
+    let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    let authority = header(HOST.as_str()).unwrap_or_default();
+    // A proxy may rewrite `Host`. The browser's own statement is then the only reliable one.
+    let is_same_origin = match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(authority)),
+        (None, None) => true,
+    };
+    if !is_same_origin || !headers.contains_key("x-zoo-console") {
+        return Err(Failure::forbidden("CROSS_SITE", "Only the console's own page may send this request."));
+    }
+    let host = host_of(authority);
+    let matches = |name: &str| match name.strip_prefix('*') {
+        Some(suffix) => host.ends_with(suffix),
+        None => host.eq_ignore_ascii_case(name),
+    };
+    if host == "localhost" || host.parse::<IpAddr>().is_ok() || names.into_iter().any(matches) {
+        return Ok(());
+    }
+    let message = "This server does not know the host name in your browser's address bar. To prevent DNS rebinding, it \
+                   shows znodes only under known names. Use its IP address, or add the name to admin.console.hosts.";
+    Err(Failure::forbidden("UNKNOWN_HOST", message))
+}
+
+/// The host of `host:port` or `[address]:port`, in lower case.
+fn host_of(authority: &str) -> String {
+    let host = match authority.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => authority.split(':').next(),
+    };
+    host.unwrap_or_default().trim_end_matches('.').to_ascii_lowercase()
+}

@@ -1,0 +1,149 @@
+//! The response that the page polls, and the report that the consoles of other members poll.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::ensemble::{Evidence, MemberState};
+use super::history::{Range, Sample};
+use super::peers::{OwnPorts, Target};
+use super::reply::{Failure, Reply, ok};
+use super::report::{Learner, Report, Role};
+use super::sampler;
+use super::state::lock;
+use super::verdict::Verdict;
+use crate::admin::version::VERSION;
+use crate::http::context::Context;
+use crate::http::exchange::{JSON, Request, parameter, whole};
+use crate::quorum::Membership;
+use crate::replica::message::{EnsembleReport, LearnerReport, Standing};
+use crate::rt::clock;
+use crate::server::Vitals;
+
+/// How long a response waits for the probes that it has started. Slower ones count for a later response.
+const PROBE_WAIT: Duration = Duration::from_millis(300);
+
+/// How long a slow sync marks the disk as slow.
+const SLOW_DISK_PERIOD: Duration = Duration::from_secs(300);
+
+/// `GET member`: this server's own report. It never probes other members.
+pub(super) async fn member(context: &Context) -> Reply {
+    let sample = sampler::recent(context).await?;
+    Ok(ok(&own_report(context, &sample)?.to_json()))
+}
+
+/// `GET overview?range=hour&since=AT`: the state of the ensemble, and the points of the history after `since`.
+pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
+    let range = if parameter(request, "range").as_deref() == Some("hour") { Range::Hour } else { Range::Minutes };
+    let since = parameter(request, "since").and_then(|since| since.parse().ok()).unwrap_or(0);
+    let sample = sampler::recent(context).await?;
+    let vitals = &sample.vitals;
+    let members = match &vitals.ensemble {
+        Some((report, membership)) => members(context, &sample, report, membership).await?,
+        None => {
+            let host = vitals.about.told.environment.host_name.clone().unwrap_or_default();
+            let report = own_report(context, &sample)?;
+            vec![MemberState { host, report, is_self: true, is_running: true, ..MemberState::default() }]
+        }
+    };
+    let verdict = Verdict::of(&members, vitals.ensemble.as_ref().map(|(_, membership)| membership));
+    let history = lock(&context.console.history);
+    let state = json!({
+        "at": sample.at.as_millis(),
+        "wall": sample.wall.0,
+        "verdict": verdict.to_json(),
+        "server": server(vitals),
+        "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
+        "events": history.events(),
+    });
+    Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
+}
+
+fn server(vitals: &Vitals) -> Value {
+    json!({
+        // The page discards its history when this changes.
+        "startedAt": vitals.about.started.as_millis(),
+        "isStandalone": vitals.ensemble.is_none(),
+        "electionMs": vitals.ensemble.as_ref().and_then(|(report, _)| report.election_ms),
+        "znodes": vitals.znodes,
+        "ephemerals": vitals.ephemerals,
+        "dataBytes": vitals.data_bytes,
+        "sessions": vitals.sessions,
+        "connections": vitals.connections,
+        "watches": vitals.watches,
+        "outstanding": vitals.outstanding,
+    })
+}
+
+/// Starts the probes that are due, and combines their results.
+async fn members(
+    context: &Context,
+    sample: &Sample,
+    report: &EnsembleReport,
+    membership: &Membership,
+) -> Result<Vec<MemberState>, Failure> {
+    let (peers, own_id) = (&context.console.peers, sample.vitals.id);
+    let (own, probed) = (own_report(context, sample)?, peers.results());
+    let evidence =
+        Evidence { membership, own_id, own: &own, leader: report.leader, contacts: &report.contacts, probed: &probed };
+    let ports = OwnPorts {
+        client: Some(sample.vitals.client_port).filter(|port| *port != 0),
+        admin: context.options.admin.as_ref().map(|admin| admin.address.port()),
+    };
+    peers.retain(membership);
+    let mut probes = Vec::new();
+    for member in membership.members.values().filter(|member| member.id != own_id) {
+        let mut target = Target::of(member, membership, ports, context.options.console.policy.members.get(&member.id));
+        target.election.take_if(|_| report.contacts.contains(&member.id));
+        probes.extend(peers.probe(member.id, target, evidence.committed()));
+    }
+    let all_ended = async {
+        for probe in probes {
+            let _ = probe.await;
+        }
+    };
+    let _ = timeout(PROBE_WAIT, all_ended).await;
+    // Read the own zxid last. Otherwise this server would seem to lag behind the leader.
+    let (probed, own) = (peers.results(), own_report(context, sample)?);
+    Ok(Evidence { own: &own, probed: &probed, ..evidence }.members())
+}
+
+fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
+    let vitals = &sample.vitals;
+    let ensemble = vitals.ensemble.as_ref().map(|(report, _)| report);
+    let role = match vitals.standing {
+        Standing::Standalone => Role::Standalone,
+        Standing::Looking => Role::Looking,
+        Standing::ReadOnly => Role::ReadOnly,
+        Standing::Leading => Role::Leader,
+        Standing::Following => Role::Follower,
+        Standing::Observing => Role::Observer,
+    };
+    let slow_sync_at = lock(&context.console.history).slow_sync_at;
+    Ok(Report {
+        role,
+        version: Some(format!("zoo-server {VERSION}")),
+        zxid: Some(context.inspector()?.newest_zxid()),
+        connections: Some(vitals.connections),
+        znodes: Some(vitals.znodes),
+        id: Some(vitals.id),
+        epoch: ensemble.map(|report| u64::from(report.epoch.0)),
+        elections: ensemble.map(|report| report.elections),
+        uptime_ms: Some(clock::now().since(vitals.about.started).as_millis() as u64),
+        disk: sample.disk,
+        is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),
+        has_diverged: ensemble.is_some_and(|report| report.digest_mismatches > 0),
+        learners: ensemble.filter(|_| role == Role::Leader).map(|report| report.learners.iter().map(learner).collect()),
+    })
+}
+
+fn learner(report: &LearnerReport) -> Learner {
+    let role = match (report.is_synced, report.is_observer) {
+        (false, _) => Role::Syncing,
+        (true, false) => Role::Follower,
+        (true, true) => Role::Observer,
+    };
+    Learner { id: report.server, role, lag: (role == Role::Follower).then_some(report.lag) }
+}

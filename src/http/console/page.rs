@@ -1,0 +1,62 @@
+//! The page, and the headers that confine it.
+//!
+//! The content security policy allows exactly the page's own script and style, by their hashes. With Trusted Types and
+//! no policy, the browser refuses `innerHTML` and its kin, so znode data cannot become markup even by mistake.
+
+use std::sync::LazyLock;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::StatusCode;
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+};
+use sha2::{Digest, Sha256};
+
+use crate::http::exchange::{Response, WithHeader, whole};
+
+const STYLE: &str = include_str!("page/style.css");
+
+/// The files share one module scope, and each uses only those before it.
+const SCRIPT: &str = concat!(
+    include_str!("page/dom.js"),
+    include_str!("page/format.js"),
+    include_str!("page/api.js"),
+    include_str!("page/chart.js"),
+    include_str!("page/list.js"),
+    include_str!("page/overview.js"),
+    include_str!("page/requests.js"),
+    include_str!("page/clients.js"),
+    include_str!("page/dialogs.js"),
+    include_str!("page/tree.js"),
+    include_str!("page/main.js"),
+);
+
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    include_str!("page/index.html").replacen("/* style */", STYLE, 1).replacen("/* script */", SCRIPT, 1)
+});
+
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let [script, style] = [SCRIPT, STYLE].map(|text| STANDARD.encode(Sha256::digest(text)));
+    format!(
+        "default-src 'none'; script-src 'sha256-{script}'; style-src 'sha256-{style}'; img-src data:; \
+         connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types 'none'"
+    )
+});
+
+/// `GET /`.
+pub(super) fn page() -> Response {
+    whole(StatusCode::OK, "text/html; charset=utf-8", PAGE.as_bytes())
+}
+
+/// Adds the security headers to any response of the console.
+pub(super) fn protect(response: Response) -> Response {
+    response
+        .with_header(CONTENT_SECURITY_POLICY, &POLICY)
+        .with_header(X_FRAME_OPTIONS, "DENY")
+        .with_header(X_CONTENT_TYPE_OPTIONS, "nosniff")
+        .with_header(HeaderName::from_static("cross-origin-resource-policy"), "same-origin")
+        .with_header(REFERRER_POLICY, "same-origin")
+        .with_header(CACHE_CONTROL, "no-store")
+}

@@ -1,0 +1,77 @@
+
+// Talks to the server, and holds the polled state.
+
+const REQUEST_TIMEOUT_MS = 20_000;
+const POLL_TIMEOUT_MS = 5000;
+const RANGE_MS = { minutes: 300_000, hour: 3_600_000 };
+
+/** The login's token is in sessionStorage. Unlike a cookie, it reaches neither other ports nor other sites' requests. */
+const TOKEN = "login";
+
+/** Calls an endpoint. Throws an error with the server's `code` and `message`. */
+async function api(name, parameters, { method = "GET", timeout = REQUEST_TIMEOUT_MS } = {}) {
+  const [form, token] = [new URLSearchParams(parameters ?? {}), sessionStorage.getItem(TOKEN)];
+  const headers = { "X-Zoo-Console": "1", ...(token && { "X-Zoo-Login": token }) };
+  const [query, body] = method === "GET" ? [`?${form}`, null] : ["", form];
+  let response, answer;
+  try {
+    response = await fetch(`console/api/${name}${query}`, { method, headers, body, signal: AbortSignal.timeout(timeout) });
+    answer = await response.json();
+  } catch {
+    throw Object.assign(new Error("This server does not answer."), { code: "OFFLINE" });
+  }
+  if (answer.code === "LOGIN_EXPIRED") sessionStorage.removeItem(TOKEN);
+  if (!response.ok) throw Object.assign(new Error(answer.message), { code: answer.code });
+  return answer;
+}
+
+const post = (name, fields) => api(name, fields, { method: "POST" });
+
+const model = {
+  /** The last overview, and the error of the last poll if it failed. */
+  state: null,
+  failure: null,
+  range: "minutes",
+  points: { minutes: [], hour: [] },
+  isPaused: false,
+};
+
+/** Fetches the overview and the points that are new. */
+async function poll() {
+  const { range } = model;
+  try {
+    const since = model.points[range].at(-1)?.at ?? 0;
+    const { state, points } = await api("overview", { range, since }, { timeout: POLL_TIMEOUT_MS });
+    if (model.state && model.state.server.startedAt !== state.server.startedAt) model.points = { minutes: [], hour: [] };
+    const newest = model.points[range].at(-1)?.at ?? 0;
+    const all = [...model.points[range], ...points.filter((point) => point.at > newest)];
+    model.points[range] = all.filter((point) => state.at - point.at <= RANGE_MS[range]);
+    Object.assign(model, { state, failure: null });
+  } catch (error) {
+    model.failure = error;
+  }
+}
+
+/** The positions in a series of a point. Latencies are in microseconds. */
+const [COUNT, P50, P99, P999, MAX] = [0, 1, 2, 3, 4];
+
+const rateOf = (point, series) => ((series?.[COUNT] ?? 0) * 1000) / point.ms;
+
+const REFRESH_MIN_MS = 3000;
+
+/** A view that is not the overview waits this many times as long as its last request took. */
+const REFRESH_FACTOR = 50;
+
+/** Loads data on demand and from time to time. `show(data, error)` receives only the newest result. */
+function loader(load, show) {
+  let [newest, due] = [0, Infinity];
+  async function reload() {
+    const [own, begun] = [++newest, performance.now()];
+    due = Infinity;
+    const result = await load().then((data) => [data], (error) => [null, error]);
+    if (own !== newest) return;
+    due = performance.now() + Math.max(REFRESH_MIN_MS, (performance.now() - begun) * REFRESH_FACTOR);
+    show(...result);
+  }
+  return { reload, refresh: () => performance.now() >= due && reload() };
+}

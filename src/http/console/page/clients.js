@@ -1,0 +1,101 @@
+
+// Sessions, watches and quotas.
+
+const orBlank = (value) => (value ? count(value) : h("span.muted", null, value == null ? "–" : "0"));
+
+/** A view that consists of one list. */
+function listView(title, note, list) {
+  const element = h("div.stack", null, card(title, list.filter, list.element), h("p.footnote", null, note));
+  return { element, open: list.reload, update: list.refresh };
+}
+
+function sessionsView() {
+  let sort = "requests";
+  const sortable = (title, key) => ({
+    title: button(title, () => ((sort = key), list.restart()), "sort"),
+    sorted: sort === key,
+    isNumber: true,
+    cell: (row) => orBlank(row[key]),
+  });
+  const columns = () => [
+    { title: "Session", cell: (row) => (row.session ? h("a.code", { href: link("session", { id: row.session }) }, row.session) : h("span.muted", null, "none yet")) },
+    { title: "Client", cell: (row) => (row.address ? h("span.code", null, row.address) : h("span.muted", null, "not connected here")) },
+    sortable("Ephemerals", "ephemerals"),
+    sortable("Watched paths", "watches"),
+    sortable("Requests", "requests"),
+    sortable("Queued", "queued"),
+    { title: "Slowest", isNumber: true, cell: (row) => latency(row.latencyMaxUs) },
+    { title: "Last operation", cell: (row) => row.lastOperation },
+    { title: "Timeout", isNumber: true, cell: (row) => duration(row.timeoutMs) },
+    { title: "Connected", isNumber: true, cell: (row) => row.established && model.state && duration(model.state.wall - row.established) },
+  ];
+  const list = pagedList({
+    label: "Filter by session or address",
+    load: (page) => api("sessions", { ...page, sort }),
+    render: (rows) => table("Sessions", columns(), rows),
+    nothing: "No client is connected to this server.",
+  });
+  return listView("Sessions and connections", "The list has the connections to this server, and all other sessions that own ephemeral znodes.", list);
+}
+
+const watchTable = (rows) => table("Watches", [
+  { title: "Path", cell: (row) => pathLink(row.path) },
+  ...[["Data", "data"], ["Children", "child"], ["Persistent", "persistent"], ["Recursive", "recursive"]].map(([title, key]) =>
+    ({ title, isNumber: true, cell: (row) => orBlank(row[key]) })),
+], rows);
+
+function sessionView() {
+  let id = null;
+  const title = h("span.code");
+  const ephemerals = pagedList({
+    label: "Filter ephemerals",
+    load: (page) => api("session", { ...page, id }),
+    render: (rows) => table("Ephemeral znodes", [{ title: "Path", cell: (row) => pathLink(row.path) }], rows),
+    nothing: "The session owns no ephemeral znode.",
+  });
+  const watches = pagedList({
+    label: "Filter watches",
+    load: (page) => api("session", { ...page, id, list: "watches" }),
+    render: watchTable,
+    nothing: "The session has no watch on this server.",
+  });
+  const element = h("div.stack", null,
+    h("div.heading", null, h("h2", null, "Session ", title), h("a", { href: link("sessions") }, "All sessions")),
+    card("Ephemeral znodes", ephemerals.filter, ephemerals.element), card("Watches", watches.filter, watches.element));
+  function open(parameters) {
+    id = title.textContent = parameters.get("id");
+    [ephemerals, watches].forEach((list) => list.restart());
+  }
+  return { element, open, update: () => [ephemerals, watches].forEach((list) => list.refresh()) };
+}
+
+const watchesView = () =>
+  listView("Watched paths", "The list has the watches of this server's clients. The paths with the most watches come first.", pagedList({
+    label: "Filter by path",
+    load: (page) => api("watches", page),
+    render: watchTable,
+    nothing: "No client of this server has a watch.",
+  }));
+
+function quotaCell({ used, soft, hard }, format) {
+  const limit = hard ?? soft;
+  if (limit == null) return h("div.usage", null, h("span", null, format(used)), h("small", null, "no limit"));
+  const [isFull, isOver] = [hard != null && used >= hard, soft != null && used > soft];
+  const kind = hard == null ? "soft limit" : "hard limit";
+  const note = isFull ? "hard limit reached" : isOver ? "soft limit exceeded" : kind;
+  const level = isFull ? "critical" : isOver && "degraded";
+  return h("div.usage", null, h("span", null, `${format(used)} of ${format(limit)}`), h("small", { class: level }, note), meter(used / Math.max(1, limit), level));
+}
+
+const quotasView = () =>
+  listView("Quotas", "A soft limit only logs a warning. A hard limit rejects writes if enforceQuota is set.", pagedList({
+    label: "Filter by path",
+    load: (page) => api("quotas", page),
+    render: (rows) => table("Quotas", [
+      { title: "Path", cell: (row) => pathLink(row.path) },
+      { title: "Znodes", cell: (row) => quotaCell(row.count, count) },
+      { title: "Data", cell: (row) => quotaCell(row.bytes, size) },
+    ], rows),
+    nothing: "No quota is set. Use setquota in zoo-server shell to set one.",
+    showError: (error) => empty(h("p", null, error.message), error.code.startsWith("LOGIN") && h("a", { href: link("tree") }, "Log in at the tree browser")),
+  }));

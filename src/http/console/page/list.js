@@ -1,0 +1,60 @@
+
+// A list that the server filters and pages.
+
+const TYPING_PAUSE_MS = 150;
+
+/**
+ * `load(parameters)` fetches a page, and `render(rows)` shows it. `nothing` is the text of an empty list.
+ * Returns the `filter` field and the `element` separately, so that the caller can place them.
+ */
+function pagedList({ label, load, render, nothing, showError = (error) => empty(error.message) }) {
+  let [offset, timer] = [0, null];
+  const filter = h("input.filter", { type: "search", placeholder: label, "aria-label": label, spellcheck: "false" });
+  const [content, pager] = [h("div.rows", null, empty("Loading…")), h("div.pager")];
+  const { reload, refresh } = loader(() => load({ filter: filter.value, offset }), (page, error) => {
+    if (error) {
+      patch(content, showError(error));
+      return patch(pager);
+    }
+    offset = page.offset;
+    patch(content, page.total ? render(page.rows) : empty(filter.value ? "Nothing matches the filter." : nothing),
+      page.isPartial && h("p.notice", null, "There are too many paths to list them all. Use the filter."));
+    patch(pager, page.total > 0 && pagerOf(page));
+  });
+
+  function pagerOf({ total, step, rows }) {
+    const turn = (name, glyph, target) => {
+      const isPossible = target >= 0 && target < total && target !== offset;
+      // A disabled button would lose the keyboard focus on the last page.
+      return h("button.icon", { type: "button", "aria-label": name, title: name, "aria-disabled": String(!isPossible), onclick: () => isPossible && go(target) }, glyph);
+    };
+    const range = total > step ? `${count(offset + 1)}–${count(offset + rows.length)} of ${count(total)}` : `${count(total)} in total`;
+    return [h("span", null, range), total > step && [
+      turn("First page", [icon("previous"), icon("previous")], 0),
+      turn("Previous page", icon("previous"), offset - step),
+      turn("Next page", icon("next"), offset + step),
+      turn("Last page", [icon("next"), icon("next")], Math.floor((total - 1) / step) * step)]];
+  }
+
+  function go(target) {
+    offset = target;
+    content.scrollTop = 0;
+    return reload();
+  }
+
+  filter.oninput = () => {
+    clearTimeout(timer);
+    timer = setTimeout(() => go(0), TYPING_PAUSE_MS);
+  };
+  const element = h("div.list", null, content, pager);
+  for (const part of [filter, content]) part.addEventListener("keydown", (event) => moveFocus(event, [filter, ...content.querySelectorAll("a")]));
+  return { element, filter, reload, refresh, restart: () => go(0) };
+}
+
+/** Moves the focus through `stops` with the arrow keys. */
+function moveFocus(event, stops) {
+  const [index, step] = [stops.indexOf(event.target), { ArrowDown: 1, ArrowUp: -1 }[event.key]];
+  if (index < 0 || !step) return;
+  event.preventDefault();
+  stops[index + step]?.focus();
+}

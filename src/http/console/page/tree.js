@@ -1,0 +1,146 @@
+
+// The tree browser. The list shows the children of the selected znode, or its siblings if it has none.
+
+const HEX_BYTES_MAX = 64 * 1024;
+
+function breadcrumbs(path) {
+  const names = path.split("/").filter(Boolean);
+  const crumb = (text, target) => h("a", { href: link("tree", { path: target }), "aria-current": target === path && "location" }, text);
+  return [crumb("root", "/"), names.map((name, index) => [h("span", { "aria-hidden": "true" }, "/"), crumb(name, `/${names.slice(0, index + 1).join("/")}`)])];
+}
+
+function childList(parent, selected, rows) {
+  return h("ul.children", null, rows.map(({ name, kind, children }) => {
+    const path = childPath(parent, name);
+    return h("li", null, h("a", { href: link("tree", { path }), "aria-current": path === selected && "true" },
+      h("span.code", null, name),
+      kind == null && h("span.muted", { role: "img", "aria-label": "no read permission", title: "No read permission" }, icon("lock")),
+      kind && kind !== "persistent" && h("span.tag", null, kind),
+      children > 0 && h("small", null, count(children), h("span.unseen", null, " children"), icon("next"))));
+  }));
+}
+
+function download(bytes, path) {
+  const href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
+  h("a", { href, download: `${path.split("/").at(-1) || "root"}.bin` }).click();
+  URL.revokeObjectURL(href);
+}
+
+/** The data in the `wanted` format if that is possible, and otherwise in the most readable one. */
+function dataCard(znode, wanted, choose, editButton) {
+  if (!znode.may.read) return card("Data", null, empty("The ACL does not let you read the data."));
+  const bytes = fromBase64(znode.data ?? "");
+  if (!bytes.length) return card("Data", editButton, empty(znode.data == null ? "The data is null." : "The data is empty."));
+  const text = toText(bytes);
+  const formats = [isJson(text) && ["json", "JSON"], ["text", "Text"], ["hex", "Hex"]].filter(Boolean);
+  const format = formats.some(([name]) => name === wanted) ? wanted : text == null ? "hex" : formats[0][0];
+  const content = {
+    json: () => prettyJson(text),
+    text: () => text ?? new TextDecoder().decode(bytes),
+    hex: () => hexDump(bytes.subarray(0, HEX_BYTES_MAX)),
+  }[format]();
+  return card(["Data ", h("small", null, size(bytes.length))],
+    h("div.actions", null, choice("Format", formats, format, choose), button("Download", () => download(bytes, znode.path)), editButton),
+    h("pre.data", { class: format, tabindex: 0, role: "region", "aria-label": "Data" }, content),
+    format === "hex" && bytes.length > HEX_BYTES_MAX && h("p.notice", null, `This is the first ${size(HEX_BYTES_MAX)}. Download the data to see all of it.`));
+}
+
+function statCard({ stat, kind, ttlMs }) {
+  const code = (text) => h("span.code", null, text);
+  const owner = kind === "ephemeral" ? h("a.code", { href: link("session", { id: stat.ephemeralOwner }) }, stat.ephemeralOwner) : null;
+  return card("Stat", null, facts([
+    ["Type", kind], ["Created", dateTime(stat.ctime)], ["Modified", dateTime(stat.mtime)],
+    ["Children", count(stat.numChildren)], ["Data version", count(stat.version)], ["Children version", count(stat.cversion)],
+    ["ACL version", count(stat.aversion)], ["czxid", code(stat.czxid)], ["mzxid", code(stat.mzxid)], ["pzxid", code(stat.pzxid)],
+    ["Owner", owner], ["Time to live", duration(ttlMs)],
+  ]));
+}
+
+const aclCard = (znode, editButton) =>
+  card("ACL", editButton, table("ACL", [
+    { title: "Scheme", cell: (entry) => entry.scheme },
+    { title: "Id", cell: (entry) => h("span.code.wrap", null, entry.id) },
+    { title: "Permissions", cell: (entry) => PERMISSIONS.filter(([, bit]) => entry.perms & bit).map(([, , name]) => name).join(", ") || "none" },
+  ], znode.acl));
+
+function treeView() {
+  let [path, listed, format, user, znode, failure] = ["/", null, null, null, null, null];
+  const [crumbs, account, details, listTitle] = [h("nav.crumbs.code", { "aria-label": "Path" }), h("div.actions"), h("div.stack"), h("span")];
+  const children = pagedList({
+    label: "Filter by name",
+    load: (page) => api("children", { ...page, path: listed }),
+    render: (rows) => childList(listed, path, rows),
+    nothing: "There are no children.",
+    showError: (error) => empty(error.code === "NOAUTH" ? "The ACL does not let you list the children." : "There is nothing to list."),
+  });
+  const target = h("input.code", { name: "path", placeholder: "Go to /path", "aria-label": "Go to path", spellcheck: "false", autocapitalize: "none" });
+  const goTo = h("form", { onsubmit: (event) => (event.preventDefault(), show(`/${target.value.trim().replace(/^\/+|\/+$/g, "")}`), (target.value = "")) }, target);
+  const sidebar = card(listTitle, children.filter, children.element);
+  const element = h("div.stack", null, h("div.heading", null, crumbs, h("div.actions", null, goTo, account)), h("div.browser", null, sidebar, details));
+
+  const { reload, refresh } = loader(async () => {
+    user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : Promise.reject(error)));
+    return api("znode", { path });
+  }, (loaded, error) => {
+    const isUnchanged = loaded && JSON.stringify(loaded) === JSON.stringify(znode);
+    [znode, failure] = [loaded, error];
+    const parent = znode?.stat.numChildren || path === "/" ? path : parentPath(path);
+    sidebar.hidden = Boolean(error) && !["NOAUTH", "NONODE"].includes(error.code);
+    if (!sidebar.hidden && parent !== listed) {
+      [listed, children.filter.value] = [parent, ""];
+      children.restart();
+    } else if (!sidebar.hidden && !isUnchanged) children.reload();
+    renderAccount();
+    if (!isUnchanged) render();
+  });
+
+  function show(wanted) {
+    if (wanted === path) reload();
+    else location.hash = link("tree", { path: wanted });
+  }
+
+  /** Reloads everything, because another identity may see other things. */
+  function identityChanged() {
+    znode = null;
+    reload();
+  }
+
+  const logIn = (kind) => user?.schemes.length > 0 && button("Log in", () => loginDialog(user.schemes, identityChanged), kind);
+
+  async function logOut() {
+    // If the server does not get this, the login expires by itself.
+    await post("logout").catch(() => {});
+    sessionStorage.removeItem(TOKEN);
+    identityChanged();
+  }
+
+  function renderAccount() {
+    patch(account,
+      h("span.identities", null, h("span.unseen", null, "Your identities: "), user?.identities.map(({ scheme, name }) => h("span.tag.code", null, name ? `${scheme}:${name}` : scheme))),
+      sessionStorage.getItem(TOKEN) ? button("Log out", logOut) : logIn());
+  }
+
+  function render() {
+    patch(listTitle, "In ", h("span.code", null, listed));
+    if (failure) {
+      const needsLogin = ["NOAUTH", "LOGIN_REQUIRED"].includes(failure.code);
+      const message = { NOAUTH: "The ACL does not let you see this znode.", NONODE: "This znode does not exist." }[failure.code] ?? failure.message;
+      return patch(details, h("section.card", null, h("div.empty", { role: "status" }, failure.code !== "NONODE" && icon("lock"), h("p", null, message), needsLogin && logIn("primary"))));
+    }
+    const action = (label, isAllowed, dialog, kind) => user.mayWrite && isAllowed && button(label, () => dialog(znode, show), kind);
+    patch(details,
+      h("div.heading", null, h("h2.code.wrap", null, path.split("/").at(-1) || "/"), h("div.actions", null,
+        !user.mayWrite && h("span.muted", { title: "Set admin.console.write=true to enable editing." }, "Editing is off"),
+        action("Create child", znode.may.create && znode.kind !== "ephemeral", createDialog),
+        action("Delete", path !== "/" && !znode.stat.numChildren, deleteDialog, "caution"))),
+      dataCard(znode, format, (chosen) => ((format = chosen), render()), action("Edit data", znode.may.write && znode.may.read, dataDialog)),
+      statCard(znode), aclCard(znode, action("Edit ACL", znode.may.admin, aclDialog)));
+  }
+
+  function open(parameters) {
+    [path, format, znode] = [parameters.get("path") || "/", null, null];
+    patch(crumbs, breadcrumbs(path));
+    reload();
+  }
+  return { element, open, update: () => (refresh(), sidebar.hidden || children.refresh()) };
+}

@@ -1,0 +1,59 @@
+//! Selects one page of a long list.
+
+use std::cmp::Ordering;
+
+use serde_json::{Value, json};
+
+use crate::http::exchange::{Request, parameter};
+
+/// Rows per page.
+const PAGE_ROWS: usize = 100;
+
+/// Longer filters are cut, because the shards search for them.
+const FILTER_CHARS_MAX: usize = 256;
+
+/// Longer paths are cut in lists. A path can be as long as a request.
+const PATH_BYTES_MAX: usize = 4096;
+
+/// The parameters `filter` and `offset` of a request.
+pub(super) struct Paging {
+    /// Only rows that contain this text are listed.
+    pub(super) filter: String,
+    offset: usize,
+}
+
+impl Paging {
+    pub(super) fn of(request: &Request) -> Self {
+        Self {
+            filter: parameter(request, "filter").unwrap_or_default().chars().take(FILTER_CHARS_MAX).collect(),
+            offset: parameter(request, "offset").and_then(|offset| offset.parse().ok()).unwrap_or(0),
+        }
+    }
+
+    /// The requested page of `rows`, which are already filtered. An offset after the end selects the last page. It
+    /// takes linear time, because only the page is sorted.
+    pub(super) fn page<T>(
+        &self,
+        mut rows: Vec<T>,
+        order: impl Fn(&T, &T) -> Ordering,
+        json: impl Fn(&T) -> Value,
+    ) -> Value {
+        let total = rows.len();
+        let offset = self.offset.min(total.saturating_sub(1) / PAGE_ROWS * PAGE_ROWS);
+        if offset > 0 {
+            rows.select_nth_unstable_by(offset, &order);
+        }
+        let mut page = &mut rows[offset..];
+        if page.len() > PAGE_ROWS {
+            page = page.select_nth_unstable_by(PAGE_ROWS, &order).0;
+        }
+        page.sort_unstable_by(&order);
+        json!({ "total": total, "offset": offset, "step": PAGE_ROWS, "rows": page.iter().map(json).collect::<Vec<_>>() })
+    }
+}
+
+/// A path or name for a list, which ends with an ellipsis if it is cut.
+pub(super) fn shortened(path: &str) -> String {
+    let end = path.floor_char_boundary(PATH_BYTES_MAX);
+    if end == path.len() { path.to_owned() } else { format!("{}…", &path[..end]) }
+}

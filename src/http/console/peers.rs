@@ -1,0 +1,172 @@
+//! Decides where and when to ask the other members for their status.
+//!
+//! Members are probed only while a page is open, and only at addresses from the configuration.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_lite::future::zip;
+use tokio::task::JoinHandle;
+
+use super::options::Endpoint;
+use super::probe::{self, Miss};
+use super::report::Report;
+use crate::ids::{ServerId, Zxid};
+use crate::quorum::{HostPort, Member, Membership};
+use crate::rt::clock;
+use crate::time::Instant;
+
+/// The shortest time between two probes of one member.
+const PROBE_PERIOD: Duration = Duration::from_millis(1800);
+
+/// An older result is ignored.
+const RESULT_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// How long an open election port counts as open. A member logs each connection to it that carries no vote.
+const KNOCK_PERIOD: Duration = Duration::from_secs(30);
+
+/// The ports of this server. Other members probably use the same ones.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwnPorts {
+    pub(super) client: Option<u16>,
+    pub(super) admin: Option<u16>,
+}
+
+/// Where to ask one member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Target {
+    pub(super) admin: Option<HostPort>,
+    pub(super) client: Option<HostPort>,
+    /// Whether `client` is certain to belong to the member, and is not a guess.
+    pub(super) is_client_certain: bool,
+    /// The last resort, if this server has no election connection to the member.
+    pub(super) election: Option<HostPort>,
+}
+
+impl Target {
+    pub(super) fn of(member: &Member, all: &Membership, own: OwnPorts, configured: Option<&Endpoint>) -> Self {
+        let election = member.addresses.first().map(|address| address.election.clone());
+        let host = election.as_ref().filter(|host| !shares_host(member.id, host, all));
+        // On a shared host, the same port would belong to another member.
+        let guess = |port: Option<u16>| Some(HostPort { host: host?.host.clone(), port: port? });
+        let listed = member.client.as_ref().zip(election.as_ref()).and_then(|(client, peer)| match client {
+            _ if client.is_wildcard() => Some(HostPort { host: peer.host.clone(), port: client.port }),
+            // From here, another host's loopback address leads to this machine.
+            _ if client.is_loopback() && !peer.is_loopback() => None,
+            _ => Some(client.clone()),
+        });
+        let (admin, client) = match configured {
+            Some(Endpoint::Admin(address)) => (Some(address.clone()), listed),
+            Some(Endpoint::Client(address)) => (None, Some(address.clone())),
+            None => (guess(own.admin), listed),
+        };
+        Self { admin, is_client_certain: client.is_some(), client: client.or_else(|| guess(own.client)), election }
+    }
+}
+
+fn shares_host(id: ServerId, host: &HostPort, all: &Membership) -> bool {
+    let name = |address: &HostPort| address.host.to_ascii_lowercase().replace("localhost", "127.0.0.1");
+    let mut others = all.members.values().filter(|other| other.id != id).flat_map(|other| &other.addresses);
+    others.any(|other| name(&other.election) == name(host))
+}
+
+/// What a probe found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// The member's own report, and the port that sent it.
+    Answered(Box<Report>, Endpoint),
+    /// A port that is certain to belong to the member did not answer.
+    Missed(Miss, HostPort),
+    /// Its election port accepted a connection at this time.
+    Listens(Instant),
+    /// Nothing.
+    Nothing,
+}
+
+/// The result of a probe.
+#[derive(Clone, Debug)]
+pub(super) struct Probed {
+    pub(super) finding: Finding,
+    /// The newest transaction that was known to be committed when the probe began.
+    pub(super) committed: Zxid,
+}
+
+#[derive(Default)]
+struct Slot {
+    /// When the last probe began.
+    since: Option<Instant>,
+    is_running: bool,
+    last: Option<(Instant, Probed)>,
+}
+
+/// The probes of all other members. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Peers(Arc<Mutex<BTreeMap<ServerId, Slot>>>);
+
+impl Peers {
+    /// The recent results.
+    pub(super) fn results(&self) -> BTreeMap<ServerId, Probed> {
+        let now = clock::now();
+        let recent = |(id, slot): (&ServerId, &Slot)| {
+            let (at, probed) = slot.last.as_ref()?;
+            (now.since(*at) <= RESULT_AGE_MAX).then(|| (*id, probed.clone()))
+        };
+        self.slots().iter().filter_map(recent).collect()
+    }
+
+    /// Forgets servers that a reconfiguration has removed.
+    pub(super) fn retain(&self, membership: &Membership) {
+        self.slots().retain(|id, slot| slot.is_running || membership.members.contains_key(id));
+    }
+
+    /// Starts a probe, unless one is running or began a moment ago.
+    pub(super) fn probe(&self, id: ServerId, target: Target, committed: Zxid) -> Option<JoinHandle<()>> {
+        let mut slots = self.slots();
+        let slot = slots.entry(id).or_default();
+        if slot.is_running || slot.since.is_some_and(|since| clock::now().since(since) < PROBE_PERIOD) {
+            return None;
+        }
+        (slot.is_running, slot.since) = (true, Some(clock::now()));
+        let previous = slot.last.as_ref().map_or(Finding::Nothing, |(_, probed)| probed.finding.clone());
+        let peers = self.clone();
+        Some(tokio::spawn(async move {
+            let finding = examine(id, target, previous).await;
+            let mut slots = peers.slots();
+            let slot = slots.entry(id).or_default();
+            (slot.is_running, slot.last) = (false, Some((clock::now(), Probed { finding, committed })));
+        }))
+    }
+
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<ServerId, Slot>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn examine(id: ServerId, target: Target, previous: Finding) -> Finding {
+    let ask = async |endpoint: Option<Endpoint>| {
+        let endpoint = endpoint.ok_or(Miss::Unintelligible)?;
+        let report = probe::ask(&endpoint).await?;
+        let is_other = report.id.is_some_and(|reported| reported != id);
+        if is_other { Err(Miss::Unintelligible) } else { Ok(Finding::Answered(Box::new(report), endpoint)) }
+    };
+    let (admin, client) = (target.admin.map(Endpoint::Admin), target.client.clone().map(Endpoint::Client));
+    // The admin port tells more, so `srvr` is not needed while it answers.
+    let (by_admin, by_client) = match previous {
+        Finding::Answered(_, Endpoint::Admin(_)) => match ask(admin).await {
+            Ok(finding) => return finding,
+            missed => (missed, ask(client).await),
+        },
+        _ => zip(ask(admin), ask(client)).await,
+    };
+    match (by_admin.or(by_client), target.client, target.election, previous) {
+        (Ok(finding), ..) => finding,
+        (Err(Miss::Silent), Some(client), ..) if target.is_client_certain => Finding::Missed(Miss::Silent, client),
+        (_, _, None, _) => Finding::Nothing,
+        (.., Finding::Listens(at)) if clock::now().since(at) < KNOCK_PERIOD => Finding::Listens(at),
+        (_, _, Some(election), _) => match probe::connect(&election).await {
+            Ok(_) => Finding::Listens(clock::now()),
+            Err(miss) => Finding::Missed(miss, election),
+        },
+    }
+}

@@ -1,0 +1,187 @@
+//! What a member says about itself: in the JSON of `/console/api/member`, or in the output of `srvr`.
+//!
+//! Both come from another machine, so every field is optional or bounded.
+
+use serde_json::{Value, json};
+
+use crate::ids::{ServerId, Zxid};
+use crate::quorum::MEMBERS_MAX;
+
+/// Longer version texts are cut.
+const VERSION_CHARS_MAX: usize = 40;
+
+/// A disk is nearly full with less free space than this fraction (1/n), and less than [`DISK_FREE_ENOUGH`].
+const DISK_FREE_PART: u64 = 10;
+const DISK_FREE_ENOUGH: u64 = 10 << 30;
+
+/// The state of a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    Standalone,
+    Leader,
+    Follower,
+    Observer,
+    /// Connected to the leader, but not up to date yet.
+    Syncing,
+    /// Running without a leader.
+    Looking,
+    /// Like `Looking`, but serving reads.
+    ReadOnly,
+    /// Not connected to the leader, for an unknown reason.
+    Disconnected,
+    /// It accepts connections but does not answer.
+    Unresponsive,
+    /// It does not accept connections.
+    Down,
+    /// The console cannot ask it.
+    #[default]
+    Unknown,
+}
+
+impl Role {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Standalone => "standalone",
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Observer => "observer",
+            Self::Syncing => "syncing",
+            Self::Looking => "looking",
+            Self::ReadOnly => "read-only",
+            Self::Disconnected => "disconnected",
+            Self::Unresponsive => "unresponsive",
+            Self::Down => "down",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// Whether the member has a leader and is up to date.
+    pub(super) const fn is_in_service(self) -> bool {
+        matches!(self, Self::Leader | Self::Follower | Self::Observer)
+    }
+
+    /// Parses a role that a member can report about itself.
+    fn parse(name: &str) -> Option<Self> {
+        let roles = [Self::Standalone, Self::Leader, Self::Follower, Self::Observer, Self::Looking, Self::ReadOnly];
+        roles.into_iter().find(|role| role.name() == name)
+    }
+}
+
+/// The available bytes and the size of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Space {
+    pub(super) free: u64,
+    pub(super) total: u64,
+}
+
+impl Space {
+    pub(super) fn is_low(self) -> bool {
+        self.free < (self.total / DISK_FREE_PART).min(DISK_FREE_ENOUGH)
+    }
+}
+
+/// A learner as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Learner {
+    pub(super) id: ServerId,
+    pub(super) role: Role,
+    /// Proposals that it has not acknowledged. `None` for an observer, which acknowledges nothing.
+    pub(super) lag: Option<u64>,
+}
+
+/// See the module documentation. `srvr` has only the fields up to `znodes`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Report {
+    pub(super) role: Role,
+    pub(super) version: Option<String>,
+    pub(super) zxid: Option<Zxid>,
+    pub(super) connections: Option<u64>,
+    pub(super) znodes: Option<u64>,
+    pub(super) id: Option<ServerId>,
+    pub(super) epoch: Option<u64>,
+    pub(super) elections: Option<u64>,
+    pub(super) uptime_ms: Option<u64>,
+    pub(super) disk: Option<Space>,
+    /// Whether a log sync was slow recently.
+    pub(super) is_disk_slow: bool,
+    /// Whether its tree has differed from the leader's.
+    pub(super) has_diverged: bool,
+    /// Set by a leader.
+    pub(super) learners: Option<Vec<Learner>>,
+}
+
+impl Report {
+    pub(super) fn to_json(&self) -> Value {
+        let learner = |one: &Learner| json!({ "id": one.id.0, "role": one.role.name(), "lag": one.lag });
+        json!({
+            "id": self.id.map(|id| id.0),
+            "role": self.role.name(),
+            "version": self.version,
+            // A zxid can exceed the integers of JavaScript.
+            "zxid": self.zxid.map(|zxid| zxid.to_string()),
+            "epoch": self.epoch,
+            "connections": self.connections,
+            "znodes": self.znodes,
+            "elections": self.elections,
+            "uptimeMs": self.uptime_ms,
+            "disk": self.disk.map(|disk| json!({ "free": disk.free, "total": disk.total })),
+            "isDiskLow": self.disk.is_some_and(Space::is_low),
+            "isDiskSlow": self.is_disk_slow,
+            "hasDiverged": self.has_diverged,
+            "learners": self.learners.as_ref().map(|all| all.iter().map(learner).collect::<Vec<_>>()),
+        })
+    }
+
+    pub(super) fn from_json(value: &Value) -> Option<Self> {
+        let learner = |one: &Value| {
+            let role = one["role"].as_str().and_then(Role::parse).unwrap_or(Role::Syncing);
+            Some(Learner { id: ServerId(one["id"].as_i64()?), role, lag: one["lag"].as_u64() })
+        };
+        let disk = value["disk"]["free"].as_u64().zip(value["disk"]["total"].as_u64());
+        Some(Self {
+            role: Role::parse(value["role"].as_str()?)?,
+            version: value["version"].as_str().map(short),
+            zxid: value["zxid"].as_str().and_then(parse_hex).map(Zxid),
+            connections: value["connections"].as_u64(),
+            znodes: value["znodes"].as_u64(),
+            id: value["id"].as_i64().map(ServerId),
+            epoch: value["epoch"].as_u64(),
+            elections: value["elections"].as_u64(),
+            uptime_ms: value["uptimeMs"].as_u64(),
+            disk: disk.map(|(free, total)| Space { free, total }),
+            is_disk_slow: value["isDiskSlow"] == true,
+            has_diverged: value["hasDiverged"] == true,
+            learners: value["learners"]
+                .as_array()
+                .map(|all| all.iter().take(MEMBERS_MAX).filter_map(learner).collect()),
+        })
+    }
+
+    /// Returns `None` for any other text, such as the response to a command that is not whitelisted.
+    pub(super) fn from_srvr(text: &str) -> Option<Self> {
+        if text.starts_with("This ZooKeeper instance is not currently serving requests") {
+            return Some(Self { role: Role::Looking, ..Self::default() });
+        }
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        let zxid = field("Zxid").and_then(parse_hex).map(Zxid);
+        let version = field("Zookeeper version").and_then(|version| version.split([',', '-']).next());
+        Some(Self {
+            role: Role::parse(field("Mode")?)?,
+            version: version.map(|version| short(&format!("ZooKeeper {version}"))),
+            zxid,
+            // The count includes the connection that sent the command.
+            connections: field("Connections").and_then(|count| count.parse::<u64>().ok()?.checked_sub(1)),
+            znodes: field("Node count").and_then(|count| count.parse().ok()),
+            ..Self::default()
+        })
+    }
+}
+
+/// Parses a zxid or session id such as `0x1f`.
+pub(super) fn parse_hex(text: &str) -> Option<i64> {
+    u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(u64::cast_signed)
+}
+
+fn short(text: &str) -> String {
+    text.chars().take(VERSION_CHARS_MAX).collect()
+}

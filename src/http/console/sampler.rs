@@ -1,0 +1,74 @@
+//! Samples this server: every few seconds in the background, and about once per second while a page is open.
+//!
+//! A sample costs each shard one copy of its histograms, like `srvr`. The number of open pages does not change the rate.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::history::Sample;
+use super::report::Space;
+use super::state::lock;
+use crate::admin::Word;
+use crate::http::context::Context;
+use crate::rt::{clock, process};
+use crate::server::Gathering;
+use crate::server::inspector::Unavailable;
+
+/// The time between two samples while no page is open.
+const IDLE_PERIOD: Duration = Duration::from_secs(5);
+
+/// The shortest time between two samples. A page that polls once per second gets a new sample each time.
+const PERIOD_MIN: Duration = Duration::from_millis(800);
+
+/// How long the server may take to report before it counts as unresponsive.
+const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a request waits for a new sample before it uses the previous one.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Takes samples until the runtime stops.
+pub(in crate::http) async fn keep_sampling(context: Arc<Context>) {
+    let console = &context.console;
+    loop {
+        let sample = take(&context).await;
+        let is_starting = matches!(sample, Err(Unavailable::Starting));
+        lock(&console.history).add(sample);
+        console.sampled.notify_waiters();
+        sleep(PERIOD_MIN).await;
+        if !is_starting {
+            let _ = timeout(IDLE_PERIOD - PERIOD_MIN, console.wants_sample.notified()).await;
+        }
+    }
+}
+
+/// A sample that is at most about a second old, if the server responds.
+pub(super) async fn recent(context: &Context) -> Result<Arc<Sample>, Unavailable> {
+    let console = &context.console;
+    let latest = || lock(&console.history).latest();
+    if !latest().is_ok_and(|sample| clock::now().since(sample.at) < PERIOD_MIN) {
+        let sampled = pin!(console.sampled.notified());
+        console.wants_sample.notify_one();
+        let _ = timeout(WAIT_MAX, sampled).await;
+    }
+    latest()
+}
+
+async fn take(context: &Context) -> Result<Sample, Unavailable> {
+    let inspector = context.inspector()?;
+    let gathering = timeout(GATHER_TIMEOUT, inspector.gather(Word::Srvr)).await;
+    let gathering = gathering.map_err(|_| Unavailable::Unresponsive)??;
+    tokio::task::spawn_blocking(|| finish(gathering)).await.ok().flatten().ok_or(Unavailable::Stopping)
+}
+
+/// This may block on a hanging file system.
+fn finish(gathering: Gathering) -> Option<Sample> {
+    let (at, wall) = (clock::now(), clock::wall());
+    let vitals = gathering.into_vitals()?;
+    let folders = [&vitals.about.log_folder, &vitals.about.data_folder];
+    let spaces = folders.into_iter().filter_map(|folder| process::disk_space(folder));
+    let disk = spaces.min().map(|(free, total)| Space { free, total });
+    Some(Sample { at, wall, vitals, disk })
+}

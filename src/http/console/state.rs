@@ -1,0 +1,30 @@
+//! The state that the console's handlers share. Only the HTTP thread uses it, so the locks are never contended.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{Mutex as Queue, Notify};
+
+use super::history::History;
+use super::logins::Logins;
+use super::peers::Peers;
+
+/// See the module documentation.
+#[derive(Default)]
+pub(in crate::http) struct Console {
+    pub(super) history: Mutex<History>,
+    /// Wakes the sampler for an extra sample.
+    pub(super) wants_sample: Notify,
+    /// Signals that an attempt to take a sample has ended.
+    pub(super) sampled: Notify,
+    pub(super) peers: Peers,
+    pub(super) logins: Mutex<Logins>,
+    /// Surveys run one at a time, which bounds their memory and their cost.
+    pub(super) surveys: Arc<Queue<()>>,
+    /// Edits run one at a time, which bounds their memory and their sessions.
+    pub(super) edits: Arc<Queue<()>>,
+}
+
+/// A panic ends the process, so a poisoned lock needs no handling.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,79 @@
+//! The queries that only the web console makes, and its way to write.
+
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use tokio::sync::oneshot;
+
+use super::{Inspector, Unavailable};
+use crate::ids::Zxid;
+use crate::rt::inbox::{Sender, TrySendError};
+use crate::rt::listener::Accepted;
+use crate::server::shard::{Door, Findings, Survey, ToShardInbox};
+use crate::wire::acl::Id;
+
+/// An open client port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientPort {
+    /// Its listen address.
+    pub address: SocketAddr,
+    /// Whether it accepts clients without TLS.
+    pub accepts_plaintext: bool,
+    /// Whether it accepts TLS.
+    pub accepts_tls: bool,
+}
+
+impl Inspector {
+    /// The newest transaction that clients can see. This costs the server nothing.
+    pub fn newest_zxid(&self) -> Zxid {
+        Zxid(self.shared.newest.load(Ordering::Relaxed))
+    }
+
+    /// The client ports that are open now. A reconfiguration can move them.
+    pub fn client_ports(&self) -> Vec<ClientPort> {
+        let doors = self.shared.doors.lock().unwrap_or_else(PoisonError::into_inner);
+        let port = |&(address, door): &(SocketAddr, Door)| ClientPort {
+            address,
+            accepts_plaintext: door != Door::Secure,
+            accepts_tls: door != Door::Plain,
+        };
+        doors.iter().map(port).collect()
+    }
+
+    /// Runs a survey on one shard after another. The caller must limit its rate.
+    ///
+    /// # Errors
+    /// If the server is stopping, or if a shard's inbox is full.
+    pub async fn survey(&self, survey: &Survey) -> Result<Findings, Unavailable> {
+        let mut all = Findings::default();
+        for shard in self.shards.iter() {
+            let (reply, answer) = oneshot::channel();
+            send(shard, ToShardInbox::Survey(survey.clone(), reply))?;
+            let mut findings = answer.await.map_err(|_| Unavailable::Stopping)?;
+            all.connections.append(&mut findings.connections);
+            all.paths.append(&mut findings.paths);
+            all.is_partial |= findings.is_partial;
+        }
+        Ok(all)
+    }
+
+    /// Serves a nonblocking stream socket like a client that connected from `peer` and proved `identities`. The limits
+    /// on connections do not apply, so the caller must limit their number.
+    ///
+    /// The shard that serves it also answers [`Inspector::gather`], so a later query sees its writes.
+    ///
+    /// # Errors
+    /// If the server is stopping, or if the shard's inbox is full.
+    pub fn connect(&self, socket: OwnedFd, peer: SocketAddr, identities: Vec<Id<'static>>) -> Result<(), Unavailable> {
+        send(&self.shards[0], ToShardInbox::Authenticated(Accepted { fd: socket, peer }, identities))
+    }
+}
+
+fn send(shard: &Sender<ToShardInbox>, message: ToShardInbox) -> Result<(), Unavailable> {
+    shard.try_send(message).map_err(|error| match error {
+        TrySendError::Full(_) => Unavailable::Unresponsive,
+        TrySendError::Closed(_) => Unavailable::Stopping,
+    })
+}

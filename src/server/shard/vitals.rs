@@ -1,0 +1,93 @@
+//! The figures that the web console samples in the background.
+//!
+//! `mntr` has them too, but it also lists the open files and reads all quotas. Its cost therefore grows with the number
+//! of clients, even on an idle server.
+
+use std::sync::Arc;
+
+use super::gathering::{Gathering, ShardPart};
+use crate::admin::figures::{Counter, Figures};
+use crate::ids::{ServerId, Zxid};
+use crate::latency::{Operations, Stages};
+use crate::quorum::Membership;
+use crate::replica::message::{EnsembleReport, Standing};
+use crate::server::options::About;
+use crate::time::Instant;
+
+/// A server's state and cumulative latencies at one moment. It holds no version of the tree.
+#[derive(Clone, Debug)]
+pub struct Vitals {
+    /// Information that is fixed at startup.
+    pub about: Arc<About>,
+    /// The server's id; 0 on a standalone server.
+    pub id: ServerId,
+    /// The server's role.
+    pub standing: Standing,
+    /// When it took this role.
+    pub since: Instant,
+    /// The plaintext client port; 0 if there is none.
+    pub client_port: u16,
+    /// The last applied transaction.
+    pub zxid: Zxid,
+    /// The number of znodes.
+    pub znodes: u64,
+    /// The number of ephemeral znodes.
+    pub ephemerals: u64,
+    /// Bytes of all paths and data.
+    pub data_bytes: u64,
+    /// Sessions on all members.
+    pub sessions: u64,
+    /// Client connections.
+    pub connections: u64,
+    /// Watches of this server's clients.
+    pub watches: u64,
+    /// Requests in progress.
+    pub outstanding: u64,
+    /// Slow log operations since startup or `srst`.
+    pub slow_syncs: u64,
+    /// Latencies by operation in the same period.
+    pub operations: Operations,
+    /// Latencies by stage in the same period.
+    pub stages: Stages,
+    /// On an ensemble member: its report and the current configuration.
+    pub ensemble: Option<(EnsembleReport, Membership)>,
+}
+
+impl Gathering {
+    /// Merges the reports for `srvr` without accessing files. Returns `None` if the command gathered no reports.
+    pub fn into_vitals(self) -> Option<Vitals> {
+        let (gathered, conf) = (self.gathered?, self.status.about.conf);
+        let replica = &gathered.replica;
+        let membership = conf.member.and_then(|member| Membership::parse_text(&member.membership).ok());
+        let mut vitals = Vitals {
+            about: self.about,
+            id: ServerId(conf.server_id),
+            standing: replica.ensemble.as_ref().map_or(self.standing, |ensemble| ensemble.standing),
+            since: self.since,
+            client_port: self.status.server.client_port,
+            zxid: self.version.zxid(),
+            znodes: self.status.server.node_count,
+            ephemerals: self.version.ephemeral_count() as u64,
+            data_bytes: self.version.approximate_data_size(),
+            sessions: replica.session_count,
+            connections: self.status.server.connections,
+            watches: 0,
+            outstanding: 0,
+            slow_syncs: 0,
+            operations: Operations::default(),
+            stages: replica.stages.clone(),
+            ensemble: replica.ensemble.clone().zip(membership),
+        };
+        for part in &gathered.parts {
+            if let Some(shard) = part.0.downcast_ref::<ShardPart>() {
+                vitals.operations.merge(&shard.stats.operations);
+                vitals.stages.merge(&shard.stats.stages);
+                vitals.watches += shard.watches;
+                vitals.outstanding += shard.outstanding;
+            } else if let Some(figures) = part.0.downcast_ref::<Figures>() {
+                vitals.slow_syncs += figures.counter(Counter::SlowSyncs).unwrap_or(0);
+            }
+        }
+        Some(vitals)
+    }
+}
