@@ -1,8 +1,8 @@
-"""Counts that do not flutter, compared with the committed ones (benches/counts.baseline).
+"""Measures repeatable counts, and compares them with the committed baseline (benches/counts.baseline).
 
     benches/counts                    all of them, about 3 minutes; fails beyond the tolerance
     benches/counts --quick            without the server and strace: allocations and instructions
-    benches/counts --update           writes what was counted into the baseline
+    benches/counts --update           writes the measured counts to the baseline
 
 | count | how | tolerance |
 |---|---|---|
@@ -11,9 +11,10 @@
 | system calls a request, by name | strace on a real server; a load of fixed bursts (benches/counted/load.rs) | 40 %, or 0.005; lone writes 15 % |
 | syncs per thousand writes | fdatasync in the same, and what the server counts itself (mntr) | the same |
 
-Less than the baseline is no failure; where it is less by more than the tolerance, the script says that the baseline should be renewed.
-Instructions depend on the compiler, the C library and valgrind: their versions stand in the baseline, and where they differ
-instructions are only shown. System calls depend on how the kernel wakes threads, so they are ratios with room to move.
+A count below the baseline passes. If it is lower by more than the tolerance, the script suggests updating the baseline.
+Instruction counts depend on the compiler, the C library and valgrind. The baseline records their versions, and with
+other versions instructions are shown but not checked. System calls depend on how the kernel wakes threads, so they have
+a wide tolerance.
 
 `ZOO_SERVER` and `ZOO_COUNTED` name existing binaries of the server and of benches/counted. Otherwise the script builds them.
 
@@ -35,7 +36,7 @@ from tests.lib.bench_binary import bench_binary
 from tests.lib.servers import Server, four_letters
 
 BASELINE = os.path.join(ROOT, "benches", "counts.baseline")
-# Works of benches/counted under callgrind: name, work, function whose instructions count, turns.
+# Workloads of benches/counted under callgrind: name, workload, measured function, iterations.
 INSTRUCTIONS = [
     ("getData", "getData", "counted_turns", 4000),
     ("exists", "exists", "counted_turns", 4000),
@@ -54,7 +55,7 @@ LOADS = [
     ("pipelined writes", "set", 32, 32, 40, 0.40),
     ("lone writes", "set", 1, 1, 500, 0.15),
 ]
-# Calls that are shown one by one, if there are any; the others are in the total.
+# These calls are listed individually if they occur. Others count only towards the total.
 CALLS = ("io_uring_enter", "fdatasync", "write", "sendto", "sendmsg", "recvfrom", "read", "futex", "poll", "epoll_wait")
 STRACE_ATTACH_SECONDS_MAX = 30
 
@@ -77,10 +78,10 @@ def allocations(binary):
 
 
 def callgrind(binary, work, function, turns):
-    """Instructions within the function, and what it calls, while the work does its warm-up and so many turns."""
+    """Counts the instructions of the function and its callees, during the warm-up and this many iterations."""
     with tempfile.TemporaryDirectory() as folder:
         out = os.path.join(folder, "callgrind")
-        # ASLR off: addresses go into hashes of pointers, alignments into copies.
+        # Turn ASLR off, because addresses affect pointer hashes and alignment affects copies.
         command = ["setarch", os.uname().machine, "-R", "valgrind", "--tool=callgrind", f"--callgrind-out-file={out}",
                    f"--toggle-collect=*{function}*", binary, "turns", "--work", work, "--turns", str(turns)]
         run = subprocess.run(command, capture_output=True, text=True)
@@ -97,7 +98,7 @@ def instructions(binary):
     for name, work, function, turns in INSTRUCTIONS:
         total = callgrind(binary, work, function, turns)
         if function != "counted_turns":
-            # What the work calls is called while it warms up, too.
+            # The count also includes the calls during the warm-up.
             total -= callgrind(binary, work, function, 0)
         if total <= 0:
             sys.exit(f"benches/counts: callgrind saw nothing of {function} in {work}: is it inlined?")
@@ -106,14 +107,14 @@ def instructions(binary):
 
 
 def own_syncs(server):
-    """How many syncs the server says that it has made."""
+    """Returns the number of syncs that the server reports."""
     answer = four_letters(server.host, server.port, b"mntr").decode()
     return int(next((line.split("\t")[1] for line in answer.splitlines() if line.startswith("zk_cnt_fsynctime")), 0))
 
 
 def one_load(binary, name, kind, connections, outstanding, bursts):
     requests = connections * outstanding * bursts
-    # Without ticks' work in between: no session expires, nothing is purged. On a real file system, as /tmp may be none.
+    # Avoid periodic work: no session expires and nothing is purged. Use a real file system, because /tmp may be tmpfs.
     os.makedirs(os.path.join(ROOT, "target"), exist_ok=True)
     with tempfile.TemporaryDirectory(dir=os.path.join(ROOT, "target"), prefix="counts-") as folder, \
             Server("zoo", {"maxClientCnxns": 0}, folder=folder) as server:
@@ -153,7 +154,7 @@ def expect(load, word):
 
 
 def attached(strace, pid):
-    """Waits until strace holds every thread."""
+    """Waits until strace has attached to every thread."""
     deadline = time.monotonic() + STRACE_ATTACH_SECONDS_MAX
     while time.monotonic() < deadline:
         traced = 0
@@ -182,7 +183,7 @@ def parse_strace(text):
 
 
 def tolerance(name):
-    """What a count may be above its baseline: a share, and a number for those that are small."""
+    """Returns how far a count may exceed its baseline: a fraction, and an absolute amount for small counts."""
     if name.startswith("allocations"):
         return 0.01, 0.02
     if name.startswith("allocated bytes"):
@@ -254,7 +255,7 @@ def main():
                 better.append(name)
         print(f"{name:<62} {number:>12.3f} {known if known is not None else '':>12} {note}")
     missing = [name for name in baseline if name not in counts and not (args.quick and not name.startswith(("alloc", "instr")))]
-    # A call that is not made any more is none that is missing.
+    # A system call that no longer occurs does not count as a missing result.
     missing = [name for name in missing if not name.startswith("calls")]
     if args.update:
         if args.quick:

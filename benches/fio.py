@@ -1,4 +1,4 @@
-"""Log efficiency: our log's appends beside fio's writes of the same length, in turn, on one file system.
+"""Measures log efficiency: it alternates our log's appends with fio's writes of the same length on one file system.
 
     fio-profiles/run                              all profiles, about 8 minutes
     fio-profiles/run --only efficiency --rounds 5 --seconds 2
@@ -6,14 +6,15 @@
 
 Installs fio if it is missing (tests/lib/setup --bench) and builds the bench `log`, unless ZOO_LOG_BENCH names its binary.
 
-*Log efficiency* is our durable frames a second divided by fio's durable writes a second of the same length, both one at a time
-and into blocks that were written before. fio's figure is that of its faster form (write and fdatasync, or DSYNC). Ours is the
-product's log core and ring with everything it does: building the batch, merging, CRCs, O_DIRECT write, sync. It is to be at
-least 0.9. "as it runs" is the same with segments of 64 MiB that are reserved and prepared while the load goes on.
+*Log efficiency* is our durable frames per second divided by fio's durable writes per second. Both write one block of
+the same length at a time, to previously written blocks. fio uses its faster method (write and fdatasync, or DSYNC). Our
+figure covers the production log core and ring: building the batch, merging, CRCs, the O_DIRECT write and the sync. The
+target is at least 0.9. "as it runs" is the same measurement with 64 MiB segments that are preallocated and prepared
+during the load.
 
-Both run with real-time priority where that is allowed: a machine that is busy with other things gives a thread that waits for the disk
-its core back milliseconds late, ours as well as fio. Each round runs all of it in turn; medians are compared, and the spread
-is that of the rounds' ratios.
+Both run with real-time priority if that is allowed. Otherwise, on a busy machine, a thread that waits for the disk gets
+its core back milliseconds late. Each round runs every measurement once. The result compares the medians, and the spread
+is that of the per-round ratios.
 """
 
 import argparse
@@ -38,7 +39,7 @@ def name_of(size):
 
 
 def file_size(size):
-    """Bytes of a prepared file or segment: what is written in a few seconds."""
+    """Returns the size of a prepared file or segment, enough for a few seconds of writes."""
     return 1 << 30 if size >= 256 << 10 else 256 << 20
 
 
@@ -56,7 +57,7 @@ class Bench:
         return os.path.join(self.folder, name)
 
     def write_file(self):
-        """A file of which every block was written."""
+        """Creates a file and writes every block."""
         subprocess.run(["dd", "if=/dev/zero", f"of={self.path('written')}", "bs=1M", "count=1024", "oflag=direct",
                         "conv=fsync", "status=none"], check=True)
 
@@ -69,7 +70,7 @@ class Bench:
         run = subprocess.run(command + [os.path.join(ROOT, "fio-profiles", profile)], env=environment, capture_output=True, text=True)
         if run.returncode != 0:
             sys.exit(f"fio-profiles/run: fio {profile} {section or ''} failed:\n{run.stdout}{run.stderr}")
-        # Notes of fio may stand before the JSON.
+        # fio may print notes before the JSON.
         return {job["jobname"]: job for job in json.loads(run.stdout[run.stdout.index("{"):])["jobs"]}
 
     def appends(self, profile, section, size):
@@ -130,7 +131,7 @@ def efficiency(bench, rounds):
     times = {size: {name: [] for name in names} for size in SIZES}
     form = None
     for number in range(rounds):
-        # Every other round from the longest down, so that what drifts harms all sizes alike.
+        # Reverse the order of the sizes in every other round, so that drift affects all sizes equally.
         for size in SIZES if number % 2 == 0 else reversed(SIZES):
             def note(name, rate, time):
                 rates[size][name].append(rate)

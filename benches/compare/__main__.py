@@ -1,19 +1,19 @@
-"""Ours beside Apache ZooKeeper: every row of the table of targets, in one run, on one machine, as ratios.
+"""Compares our server with Apache ZooKeeper on one machine, and reports a ratio for every row of the target table.
 
     benches/compare/run                        all rows, three rounds (half an hour)
-    benches/compare/run --quick                short measurements, one round: to see that all works
+    benches/compare/run --quick                one short round, as a smoke test
     benches/compare/run --only reads --only lone --rounds 5
-    benches/compare/run --list                 the rows and what is wanted of them
+    benches/compare/run --list                 the rows and their targets
     benches/compare/run --readme               writes the tables to benches/README.md
 
-Apache ZooKeeper is Debian's package, which tests/lib/setup installs. Both servers run with their default durability,
-their data in target/compare on the same file system, started from the same zoo.cfg; in each round each is measured
-alone, one after the other; where the two may be close (one outstanding) point by point in turns. The load comes from
-`zoo-server bench`, on the same cores. Figures are medians of the rounds, with the least and the greatest ratio of a round.
-ZOO_APACHE_CP names the class path of another release of Apache's.
+Apache ZooKeeper is Debian's package, which tests/lib/setup installs. ZOO_APACHE_CP selects the class path of another
+release. Both servers use the same zoo.cfg and their default durability, with their data in target/compare. Each round
+measures one server after the other. Where the results may be close (one outstanding request), they alternate at every
+point. `zoo-server bench` generates the load on the same cores. Figures are medians over the rounds, with the lowest and
+highest ratio of a round.
 
-Results go to target/compare: results.json (every figure of every round), table.md, report.html (percentiles of all runs
-laid side by side). The exit code is 1 if a target was missed, 2 if something could not be measured.
+Results go to target/compare: results.json (every figure of every round), table.md, and report.html (percentiles of all
+runs). The exit code is 1 if a target was missed, and 2 if a measurement failed.
 """
 
 import argparse
@@ -36,11 +36,11 @@ MARKS = ("<!-- benches/compare/run --readme writes this -->", "<!-- to here -->"
 
 
 def measure(stages, rounds, names, say):
-    """All rounds; what failed."""
+    """Runs all rounds, and returns the failures."""
     failures = []
     for number_of_round in range(1, rounds + 1):
         for stage in names:
-            # Whoever comes first has the cooler machine: they take turns.
+            # Alternate the order, because the first server runs on a cooler machine.
             for kind in KINDS if number_of_round % 2 else reversed(KINDS):
                 try:
                     getattr(stages, stage)(kind, number_of_round)
@@ -95,7 +95,7 @@ def conditions(where, rounds, times):
 
 
 def write_readme(text):
-    """Puts the text between the two marks."""
+    """Writes the text between the two markers."""
     path = os.path.join(ROOT, "benches", "README.md")
     with open(path) as file:
         readme = file.read()
@@ -139,7 +139,7 @@ def main():
     load = Load(os.environ.get("ZOO_BENCH", server_binary()), os.path.join(OUT, "json"))
     stages = Stages(load, samples, times, {row.name for row in rows}, options.rate, say)
     wanted = [stage for stage in STAGES if any(row.stage == stage for row in rows)]
-    # The failover's tool has rounds of its own.
+    # The failover tool runs its own rounds.
     failures = measure(stages, rounds, [stage for stage in wanted if stage != "failover"], say)
     if "failover" in wanted:
         failures += measure(stages, 1, ["failover"], say)

@@ -1,15 +1,14 @@
-"""How cost grows: with connections, znodes, payload, children, watches, members, and with concurrency beside Apache
-ZooKeeper.
+"""Measures how cost grows with connections, znodes, payload, children, watches and members. It also compares growing
+concurrency with Apache ZooKeeper.
 
     benches/compare/growth                     everything (a quarter of an hour)
-    benches/compare/growth --quick             smaller steps, shorter: to see that all works
+    benches/compare/growth --quick             smaller and shorter steps, as a smoke test
     benches/compare/growth --only znodes
     benches/compare/growth --list
 
-Each dimension is stepped while all else stays the same. Printed is what one unit of work costs at each step, and a
-verdict: the cost may grow by as much as the work itself does (a payload twice as long) and, beyond that, by the factor
-that stands with the dimension (deeper trees, colder caches), not more. target/compare/growth.html has the tables and
-the plots.
+Each dimension grows in steps while everything else stays the same. The output shows the cost per unit of work at each
+step, and a verdict. Cost may grow in proportion to the work (such as a longer payload), times a factor that each
+dimension sets for deeper trees and colder caches. target/compare/growth.html has the tables and plots.
 """
 
 import argparse
@@ -32,7 +31,7 @@ SESSION_MS = 40_000
 
 
 class Dimension:
-    """What is stepped, and what comes of it."""
+    """A parameter that grows in steps, and its results."""
 
     def __init__(self, growth):
         self.load, self.quick, self.say = growth.load, growth.quick, growth.say
@@ -57,13 +56,13 @@ class Dimension:
         return self.load.run(work, hosts, name=f"growth {label}", report=False, **options)
 
     def judge(self, what, least, most, allowed):
-        """`most` is the cost of a unit at the last step, `least` at the cheapest one before."""
+        """`most` is the cost per unit at the last step, and `least` that at the cheapest earlier step."""
         grown = most / least
         self.verdicts.append((grown <= allowed, f"{what}: {grown:.2f} times the least, at most {allowed:g} expected"))
 
 
 class Connections(Dimension):
-    """1 to 10,000 connections, one request outstanding on each: requests answered, and memory of a connection."""
+    """1 to 10,000 connections with one outstanding request each: throughput, and memory per connection."""
 
     def measure(self):
         steps = (1, 10, 100, 1000) if self.quick else (1, 10, 100, 1000, 3000, 10_000)
@@ -90,7 +89,7 @@ class Connections(Dimension):
                     )
                     time.sleep(
                         1.5
-                    )  # in the warm-up: every connection is there by then, or the figure is too low, and seen to be
+                    )  # during the warm-up; if connections are still missing then, the figure is visibly too low
                     held = server.resident_bytes()
                     result = running.result()
                     row += [
@@ -104,7 +103,8 @@ class Connections(Dimension):
                 rows.append(row)
         self.tables.append((["connections", "get /s", "p50", "p99", "set /s", "p50", "p99", "memory of one"], rows))
         self.plots.append(("requests a second by connections", "connections", "requests/s", plots))
-        # More connections must not cost throughput that a few hundred had: beyond them it is the same work in more batches.
+        # Throughput must not drop beyond a few hundred connections, because more connections only split the same work
+        # into more batches.
         best = max(rate for _, rate in plots["getData"])
         self.judge("time of a read at the most connections", 1 / best, 1 / plots["getData"][-1][1], 3)
         best = max(rate for _, rate in plots["setData"])
@@ -118,7 +118,7 @@ class Connections(Dimension):
 
 
 class Znodes(Dimension):
-    """10 thousand to 5 million znodes: requests answered, memory, start."""
+    """10,000 to 5 million znodes: throughput, memory and startup time."""
 
     def measure(self):
         steps = (10_000, 100_000) if self.quick else (10_000, 100_000, 1_000_000, 5_000_000)
@@ -158,7 +158,7 @@ class Payload(Dimension):
     """0 bytes to 1 MB of data."""
 
     def measure(self):
-        # The last is as much as `jute.maxbuffer` leaves room for.
+        # The last size is the largest that `jute.maxbuffer` allows.
         steps = (0, 100, 1000, 10_000, 100_000) if self.quick else (0, 100, 1000, 4000, 16_000, 64_000, 250_000, 1_000_000)
         rows, plots, costs = [], {"getData": [], "setData": []}, {"getData": [], "setData": []}
         with One("zoo") as server:
@@ -185,13 +185,13 @@ class Payload(Dimension):
         self.tables.append((["bytes", "get /s", "", "set /s", ""], rows))
         self.plots.append(("requests a second by payload", "bytes of data", "requests/s", plots))
         for name, of in costs.items():
-            # Of a long payload each byte costs: the least cost of a byte seen, and that of the longest.
+            # Long payloads cost per byte. Compare the lowest cost per byte with that of the longest payload.
             each = [cost / size for size, cost in of if size >= 16_000] or [of[-1][1] / of[-1][0]]
             self.judge(f"time of a byte of a long {name}", min(each), each[-1], 2)
 
 
 class Children(Dimension):
-    """Children of one znode, to a million: one more, one changed, the list of all."""
+    """Up to a million children of one znode: adding one, changing one, and listing all."""
 
     def measure(self):
         steps = (1000, 10_000, 50_000) if self.quick else (1000, 10_000, 100_000, 1_000_000)
@@ -251,12 +251,12 @@ class Children(Dimension):
 
 
 class Watches(Dimension):
-    """Watches left behind, to a million: memory of one, and what they cost those who do not watch."""
+    """Up to a million watches that never fire: memory per watch, and the cost for other clients."""
 
     def measure(self):
         steps = (0, 10_000, 50_000) if self.quick else (0, 10_000, 100_000, 1_000_000)
         rows, plots, memory = [], {"with watches": [], "without": []}, []
-        # The disk has good and bad minutes: a server that nobody watches is measured beside, in turns.
+        # Disk speed varies over time, so alternate with a second server that has no watches.
         with One("zoo") as server, One("zoo") as unwatched:
             sides = {"with watches": server, "without": unwatched}
             for side in sides.values():
@@ -266,7 +266,7 @@ class Watches(Dimension):
             ]
             before, have = server.resident_bytes(), 0
             for count in steps:
-                # Existence watches on paths that are not there: a watch each, no znode.
+                # Exists watches on missing paths, so that each adds a watch but no znode.
                 for begin in range(have, count, 10_000):
                     client = clients[begin // 10_000 % len(clients)]
                     bodies = [path_watch(f"/watched/n{at:07}", True) for at in range(begin, min(count, begin + 10_000))]
@@ -318,13 +318,14 @@ class Members(Dimension):
             )
         self.tables.append((["members", "set /s", "get /s", "lone write, median"], rows))
         self.plots.append(("writes by members", "members", "requests/s", {"setData": rates}))
-        # Every member does the work of a write again, here on the same cores: cost in proportion, and the protocol's own.
+        # Every member repeats the work of a write on the same cores. So the cost grows in proportion, plus the
+        # protocol's overhead.
         each = [1 / rate / members for members, rate in rates]
         self.judge("time of a write and member", min(each), each[-1], 3)
 
 
 class Concurrency(Dimension):
-    """Connections × outstanding from 1 × 1 up, ours beside Apache's: never slower, at no point."""
+    """Connections × outstanding requests, from 1 × 1 up: our server must never be slower than Apache's."""
 
     def measure(self):
         grid = [(1, 1), (1, 4), (1, 32), (4, 1), (4, 32), (32, 1), (32, 4), (32, 32), (256, 1), (256, 4)]
@@ -337,7 +338,7 @@ class Concurrency(Dimension):
                 with One(kind) as server:
                     self.load.prepare(server.hosts, keys=1000)
                     for work in ("get", "set"):
-                        # The Java machine compiles first.
+                        # Warm up the JVM first.
                         self.run(work, server.hosts, f"concurrency warm {kind} {work}", duration="2s", warm_up="0s")
                         for connections, outstanding in grid:
                             result = self.run(

@@ -1,11 +1,11 @@
-"""Under pressure it stays up: overload, a snapshot beside load, a storm of watches.
+"""Checks that the server stays responsive during overload, a snapshot under load, and a storm of watch events.
 
     benches/compare/pressure                   all three (four minutes)
-    benches/compare/pressure --quick           smaller and shorter: to see that all works
+    benches/compare/pressure --quick           smaller and shorter, as a smoke test
     benches/compare/pressure --only storm
     benches/compare/pressure --list
 
-Each prints its figures and a verdict; the exit code is 1 if one is bad.
+Each case prints its figures and a verdict. The exit code is 1 if any case fails.
 """
 
 import argparse
@@ -29,7 +29,7 @@ NEVER = 100_000_000
 
 
 class Sampler:
-    """A server's memory, looked at until the block ends."""
+    """Samples a server's memory until the block ends."""
 
     def __init__(self, server):
         self.server, self.most, self.first = server, 0, server.resident_bytes()
@@ -86,7 +86,7 @@ class Pressure:
     # --- overload --------------------------------------------------------------------------------------
 
     def overload(self):
-        """Clients offer twice the writes that the server can do, for as long as they like."""
+        """Clients continuously offer twice as many writes as the server can handle."""
         with One("zoo") as server:
             self.load.prepare(server.hosts, keys=1000)
             can = self.run("set", server, "overload capacity")
@@ -95,9 +95,8 @@ class Pressure:
                 can["per_second"],
                 f"at 32 × 32 it does {can['per_second']:,.0f} writes/s, p99 {with_unit(can['latency_us']['p99'], 'us')}",
             )
-            # Twice the clients, with eight times the requests on their way: what the server takes in at once is bounded
-            # by its own queues and
-            # the sockets', not by the clients' good will.
+            # Twice the clients, with eight times the requests in flight. Only the server's queues and the socket
+            # buffers limit what the server accepts.
             seconds = 3 if self.quick else 15
             with Sampler(server) as memory:
                 loads = [
@@ -120,7 +119,7 @@ class Pressure:
                 results = results_of(loads)
             rate = sum(result["per_second"] for result in results)
             p99 = max(result["latency_us"]["p99"] for result in results)
-            # A closed loop waits: what each request takes is what is on its way divided by what is done (Little's law).
+            # In a closed loop, latency is the number of requests in flight divided by the throughput (Little's law).
             waiting = 2 * 32 * 256 / rate * 1e6
             self.tell(
                 "overload",
@@ -144,8 +143,8 @@ class Pressure:
                 f"memory is bounded: {with_unit(memory.most - memory.first, 'bytes')} more",
             )
 
-            # Open loop: requests are due twice as often as they can be done, and the tool sends them as long as the
-            # server reads.
+            # Open loop: requests are due at twice the server's capacity, and the tool sends them as long as the server
+            # reads.
             with Sampler(server) as memory:
                 result = self.run(
                     "set", server, "overload open", outstanding=1024, rate=round(2 * can["per_second"]), tolerant=True
@@ -170,14 +169,14 @@ class Pressure:
                 f"afterwards it does {after['per_second']:,.0f}/s again, {time.monotonic() - begin:.1f} s later",
             )
 
-    # --- a snapshot beside load ------------------------------------------------------------------------
+    # --- a snapshot under load -------------------------------------------------------------------------
 
     def snapshot(self):
         """A million znodes are written out while clients read and write at a fixed rate."""
         keys = 100_000 if self.quick else 1_000_000
         with One("zoo") as server:
             self.load.prepare(server.hosts, keys=keys)
-            # Each alone says little on a machine with neighbours: many short ones, by turns, and their medians.
+            # A single run is too noisy on a shared machine. So alternate many short runs, and take their medians.
             p99 = {"without": [], "with": []}
             ways = [("without", NEVER), ("with", 1_000)]
             for at in range(1 if self.quick else 6):
@@ -204,7 +203,7 @@ class Pressure:
     # --- a storm ---------------------------------------------------------------------------------------
 
     def storm(self):
-        """One write fires a hundred thousand watches; another client goes on reading and writing."""
+        """One write fires 100,000 watches while another client keeps reading and writing."""
         watchers, each = (20, 1000) if self.quick else (100, 1000)
         with One("zoo") as server:
             self.load.prepare(server.hosts, keys=1000)
@@ -231,7 +230,7 @@ class Pressure:
                 assert err == OK, f"multi: {err}"
                 fired["write"] = time.monotonic() - begin
                 for client in clients:
-                    # Its own answer comes behind all events that were on their way: so it has them all.
+                    # The response arrives after all pending events, so the client then has all of them.
                     while client.events < each:
                         client.ask(Op.EXISTS, path_watch("/", False))
                 fired["all"] = time.monotonic() - begin
@@ -259,7 +258,7 @@ class Pressure:
 
     @staticmethod
     def _beside(host, port, work):
-        """Answers' times of a client that reads and writes by turns while `work` runs, in microseconds."""
+        """Returns the latencies of a client that alternates reads and writes while `work` runs, in microseconds."""
         client = Client(host, port, timeout_ms=40_000, answer_seconds=60)
         client.create("/beside")
         over, times = threading.Event(), []

@@ -14,7 +14,7 @@ names! {
     Counter {
         /// Bytes of requests read.
         BytesReceived = "bytes_received_count",
-        /// Bytes of answers, without pings and without the length field of each frame.
+        /// Response bytes, without pings and without the length field of each frame.
         ResponseBytes = "response_bytes",
         /// Bytes of events, without the length field of each frame.
         WatchBytes = "watch_bytes",

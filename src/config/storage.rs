@@ -35,7 +35,7 @@ pub struct StorageConfig {
 /// When old snapshots and the log before them are removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Autopurge {
-    /// `autopurge.snapRetainCount`: how many snapshots stay, at least 3.
+    /// `autopurge.snapRetainCount`: the number of snapshots to keep, at least 3.
     pub retain: u32,
     /// When to purge.
     pub when: PurgeWhen,

@@ -306,7 +306,7 @@ impl Pipeline {
         self.tree.view()
     }
 
-    /// The tree, for information that its view does not provide.
+    /// The writable tree. Prefer `view`, unless the view lacks the information.
     pub const fn tree(&self) -> &Tree {
         &self.tree
     }

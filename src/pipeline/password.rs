@@ -32,8 +32,8 @@ impl Pipeline {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader can use a key. If not, the ensemble may include Apache servers, and
-    /// clients must be able to reconnect to them.
+    /// On a learner: records whether the leader can use a session key. A leader that cannot may be an Apache server.
+    /// The key is then suspended, so that clients can reconnect to Apache servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }

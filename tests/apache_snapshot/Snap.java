@@ -1,4 +1,4 @@
-// Apache's own classes as the judge of our snapshots: they make the fixture beside this file, and read what we write.
+// Checks our snapshots with Apache's own classes. They create the fixture next to this file, and read what we write.
 //
 //   Snap make BODY TEXT      a tree with znodes of every kind: its body as a leader sends it, and what it holds as text
 //   Snap read BODY TEXT      what a learner makes of a body

@@ -1,12 +1,11 @@
 """Drives real command line clients against a server: Debian's zkCli (Java), Debian's cli_mt (C), and our shell.
 
     tests/py clients                          against our server
-    tests/py clients --server apache          against Debian's, to see whether the script itself is right
+    tests/py clients --server apache          against Debian's server, to validate the script itself
     tests/py clients --client zkcli --client shell --client cli_mt    only these
 
-Each client gets a script: a line is typed, and what it says has to match the patterns that stand with the line, in their
-order, before the next line is typed. zkCli and our shell have the same script, against a fresh server each. Nothing sleeps:
-every wait is for text, and bounded.
+Each client runs a script. After each input line, its output must match that line's patterns in order. zkCli and our
+shell run the same script, each against a fresh server. The test never sleeps: it waits for output, with a timeout.
 """
 
 import argparse
@@ -41,7 +40,7 @@ def event(kind, path):
     return ["^WATCHER::$", f"^WatchedEvent state:SyncConnected type:{kind} path:{re.escape(path)}"]
 
 
-# What is typed, and what has to come. Lines that print nothing are checked by those behind them.
+# Input lines and their expected output. Later lines check the effect of lines that print nothing.
 ZKCLI_SCRIPT = [
     (None, event("None", "null")),
     ("ls /", [r"^\[zookeeper\]$"]),
@@ -146,7 +145,7 @@ ZKCLI_SCRIPT = [
     ("quit", []),
 ]
 
-# Run alone: the words, the exit code, and what the client says.
+# Commands that run on their own: the arguments, the exit code and the expected output.
 ZKCLI_ALONE = [
     (["create", "/one", "data"], 0, "^Created /one$"),
     (["get", "/one"], 0, "^data$"),
@@ -172,7 +171,7 @@ CLI_MT_SCRIPT = [
     ("create +t=60000 /ct", [r"^\[/ct\]: rc = 0$"]),
     ("ls /c", ["^/c: rc = 0$", "s-0000000000$"]),
     ("ls2 /c", ["^/c: rc = 0$", "s-0000000000$", "version=1"]),
-    # What exists prints nothing here.
+    # This client prints nothing for a znode that exists.
     ("exists /c2", []),
     ("exists /nope", ["Error -101 for /nope"]),
     ("get /nope", ["^/nope: rc = -101$"]),
@@ -191,7 +190,7 @@ CLI_MT_SCRIPT = [
 
 
 class Client:
-    """A client as a process: lines go in, lines come out (standard output and error together)."""
+    """A client process with line-based input and output. The output includes standard error."""
 
     def __init__(self, command, name):
         self.name = name
@@ -214,7 +213,8 @@ class Client:
             pass
 
     def expect(self, patterns):
-        """None if they all came in their order, else what is missing and what came instead."""
+        """Returns None if all patterns matched in order. Otherwise returns the missing pattern and the actual
+        output."""
         deadline = time.monotonic() + LINE_SECONDS_MAX
         seen = []
         for pattern in patterns:
@@ -231,7 +231,7 @@ class Client:
         return None
 
     def end(self):
-        """Its exit code; it is made to end."""
+        """Stops the client and returns its exit code."""
         self.process.stdin.close()
         try:
             return self.process.wait(LINE_SECONDS_MAX)
@@ -242,7 +242,7 @@ class Client:
 
 
 def run_script(command, name, script, address):
-    """How many lines were right, and the complaints."""
+    """Returns the number of correct lines, and the complaints."""
     client = Client(command, name)
     complaints = []
     for line, patterns in script:
@@ -261,8 +261,8 @@ def run_script(command, name, script, address):
 
 
 def run_burst(command, begins_at_prompt):
-    """Our shell on a terminal, with lines that all come at once: as a paste (at the prompt), or as a script's that does not wait for one.
-    They are longer than one read of the line editor."""
+    """Sends many lines at once to our shell on a terminal: as a paste at the prompt, or as a script that does not wait
+    for the prompt. The input is longer than one read of the line editor."""
     lines = [f"set /burst {'x' * 50}{number}\nget /burst" for number in range(40)]
     typed = "\n".join(["create /burst", *lines, "delete /burst", ""]).encode() + b"\x04"
     master, slave = pty.openpty()
@@ -286,7 +286,7 @@ def run_burst(command, begins_at_prompt):
         shell.kill()
     code = shell.wait()
     os.close(master)
-    # Answers stand alone on their lines; what was typed does not.
+    # Results have their own lines, unlike echoed input.
     missing = [number for number in range(40) if f"\n{'x' * 50}{number}\r\n".encode() not in shown]
     if code == 0 and not missing:
         return 1, []
@@ -295,7 +295,7 @@ def run_burst(command, begins_at_prompt):
 
 
 def run_as_script(command, address):
-    """What scripts rely on: only answers on standard output, JSON, and errors that name the server."""
+    """Checks what scripts rely on: only results on standard output, JSON, and errors that name the server."""
     complaints = []
     refused = f"127.0.0.1:{free_port()}"
     stat = '"stat":{'

@@ -2,17 +2,16 @@
 Debian's Apache ZooKeeper.
 
     tests/py clients.kazoo_suite                      against ours, one server; fails if a test fails that passes with Apache
-    tests/py clients.kazoo_suite --server apache      the same against Debian's, to see whether the suite itself is well
+    tests/py clients.kazoo_suite --server apache      against Debian's server, to validate the suite itself
     tests/py clients.kazoo_suite --cluster 3          three servers
-    tests/py clients.kazoo_suite --server apache --record    writes kazoo_baseline_<cluster>.txt anew
+    tests/py clients.kazoo_suite --server apache --record    rewrites kazoo_baseline_<cluster>.txt
     tests/py clients.kazoo_suite --select 'test_lock or test_party'
 
-kazoo's harness starts `java ... QuorumPeerMain zoo.cfg`. A `java` of our own, first in PATH, starts the server that is to be
-tested in its place. The suite is split over two processes, each with its own server; a test that fails is tried again alone,
-and passes if it passes then: many of them race with timers of their own (see FLAKY in the output).
+kazoo's harness starts `java ... QuorumPeerMain zoo.cfg`. Our own `java` script, first in PATH, starts the server under
+test instead. The suite runs in two processes, each with its own server. Many tests race with their own timers, so a
+failed test is retried alone and passes if the retry does (see FLAKY in the output).
 
-The tests that cannot pass yet, each with its reason, are in kazoo_not_yet.txt; they run with --not-yet, and one of them that
-passes is told of.
+kazoo_not_yet.txt lists the tests that cannot pass yet, with reasons. --not-yet runs them, and reports any that pass.
 """
 
 import argparse
@@ -34,7 +33,7 @@ from tests.lib.servers import free_port
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 KAZOO = "2.11.0"
-# What the suite imports. pyOpenSSL: the last before X509.add_extensions went, which kazoo's harness calls.
+# The suite's dependencies. This is the last pyOpenSSL with X509.add_extensions, which kazoo's harness calls.
 PACKAGES = ["pytest==9.2.0", "pytest-timeout==2.4.0", "pyjks==20.0.0", "pyOpenSSL==24.2.1", "objgraph==3.7.0",
             "gevent==26.9.0", "eventlet==0.41.3", "pure-sasl==0.6.2"]
 ENVIRONMENT = os.path.join(ROOT, os.environ.get("ZOO_TEST_ENV", "target/test-env"))
@@ -44,7 +43,7 @@ APACHE_CLASS_PATH = ":".join(["/usr/share/java/zookeeper.jar"] + [
     f"/usr/share/java/netty-{part}.jar" for part in
     ("buffer", "codec", "common", "handler", "resolver", "transport", "transport-native-epoll",
      "transport-native-unix-common")])
-# The files in two halves of about the same time.
+# The test files, in two halves of about equal run time.
 HALVES = [["test_client", "test_watchers", "test_gevent_handler", "test_connection", "test_queue", "test_party", "test_sasl",
            "test_counter", "test_build"],
           ["test_eventlet_handler", "test_partitioner", "test_lock", "test_selectors_select", "test_cache", "test_barrier",
@@ -53,7 +52,7 @@ HALVES = [["test_client", "test_watchers", "test_gevent_handler", "test_connecti
 TEST_SECONDS_MAX = 60
 SUITE_SECONDS_MAX = 900
 TRIES_MAX = 3
-# More failures than this are no accident of timing: they are not tried again.
+# More failures than this are not caused by timing, so they are not retried.
 RETRIED_MAX = 25
 
 SHIM = """#!/usr/bin/env bash
@@ -97,7 +96,7 @@ def arguments():
 
 
 def prepare():
-    """The packages and the sources that the suite needs; quick when they are there. Returns the python to use."""
+    """Installs the suite's packages and sources if they are missing. Returns the Python interpreter to use."""
     python = os.path.join(ENVIRONMENT, "bin", "python")
     names = [package.split("==")[0] for package in PACKAGES]
     check = ("import importlib.metadata as m, sys; "
@@ -125,7 +124,7 @@ def run_suite(python, folder, options):
     results = {}
     for run in runs:
         results.update(finish(run, options))
-    # A test that times out takes the process with it: its other tests are missing, not failed.
+    # A test that times out kills its process. The remaining tests of that process count as missing, not as failed.
     again = [test for test, (outcome, _) in results.items() if outcome == "failed"]
     retried = again if not options.record and len(again) <= RETRIED_MAX else []
     expected = expected_tests(options)
@@ -166,7 +165,7 @@ def start(python, folder, options, targets, name, select=True):
         "PYTHONDONTWRITEBYTECODE": "1",
         "JAVA_TOOL_OPTIONS": "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1",
     })
-    # Else the suite waits for CI's sake.
+    # Otherwise the suite adds delays for CI.
     environment.pop("CI", None)
     report = os.path.join(folder, f"{name}.xml")
     log_folder = options.keep_log or folder
@@ -186,7 +185,7 @@ def start(python, folder, options, targets, name, select=True):
 
 
 def free_ports(cluster):
-    """An offset with free ports behind it: kazoo takes five for each server, ten apart."""
+    """Finds an offset that is followed by free ports. kazoo uses five ports per server, and servers are ten apart."""
     while True:
         offset = free_port() // 100 * 100
         taken = [number for number in range(offset, offset + 10 * cluster) if not is_free(number)]
@@ -210,7 +209,7 @@ def finish(run, options):
         process.wait(SUITE_SECONDS_MAX)
     except subprocess.TimeoutExpired:
         print(f"pytest did not end within {SUITE_SECONDS_MAX} s")
-    # Also the servers that it may have left.
+    # Also kill any servers that it left running.
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()
@@ -300,7 +299,7 @@ def judge(options, results, seconds):
 
 
 def skipped_by(options, results):
-    """With --select, what was not selected is nobody's failure."""
+    """With --select, tests that were not selected do not count as failures."""
     return () if not options.select else {test for test in expected_tests(options) if test not in results}
 
 

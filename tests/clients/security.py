@@ -1,13 +1,13 @@
-"""Clients with TLS and SASL: who is let in, as whom, and that nobody is harmed by those who are not.
+"""Tests TLS and SASL clients: which are accepted, with which identity, and that rejected clients affect no others.
 
     tests/py clients.security                          against our server
-    tests/py clients.security --server apache          against Debian's, to see whether the cases themselves are right
+    tests/py clients.security --server apache          against Debian's server, to validate the cases themselves
     tests/py clients.security --case tls_identities    only these
 
-Drives raw frames over Python's TLS, kazoo, openssl s_client and Debian's zkCli; the stores and certificates are those of tests/stores.
-The cases tls_load_* put the same load on a server through client libraries in several languages (tests/clients/tls). A client that the
-machine lacks is skipped, with a line that says so.
-Nothing sleeps: every wait is for bytes, an end or a state, and bounded.
+The clients are raw frames over Python's TLS, kazoo, openssl s_client and Debian's zkCli. The key stores and
+certificates come from tests/stores. The tls_load_* cases run the same load through client libraries in several
+languages (tests/clients/tls). A client that is not installed is skipped with a message. The test never sleeps: it waits
+for bytes, a close or a state, with a timeout.
 """
 
 import argparse
@@ -50,13 +50,13 @@ def store(name):
 
 @contextlib.contextmanager
 def tls_server(kind, config=None, *, port_unification=False, keys="server_keytool.jks", trust="trust.jks"):
-    """A server with TLS; its `secure_port` takes it."""
+    """A server with TLS on its `secure_port`."""
     secure_port = None if port_unification else free_port()
     keyed = {
         "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
         "ssl.keyStore.location": store(keys), "ssl.keyStore.password": PASSWORD,
         "ssl.trustStore.location": store(trust), "ssl.trustStore.password": PASSWORD,
-        # Once the longest: what is refused shows soon.
+        # The longest timeout is short, so that rejections show quickly.
         "nio.sessionlessCnxnTimeout": "2000",
     }
     if port_unification:
@@ -89,7 +89,7 @@ def start(kind, config, flags=()):
 # --- clients -------------------------------------------------------------------------------------------
 
 def context(certificate=None, version=None):
-    """A client's TLS that checks the server's name and chain."""
+    """A client TLS context that verifies the server's name and certificate chain."""
     made = ssl.create_default_context(cafile=store("ca.pem"))
     if certificate:
         made.load_cert_chain(store(certificate))
@@ -99,7 +99,7 @@ def context(certificate=None, version=None):
 
 
 class Session:
-    """A session by raw frames, with TLS if `tls` is a context. `opened` False: it was not let in."""
+    """A session over raw frames, with TLS if `tls` is a context. `opened` is False if the server rejected it."""
 
     def __init__(self, port, tls=None, timeout=10000):
         self.opened = False
@@ -185,7 +185,7 @@ def digest_md5(challenge, user, password, authzid=None):
 
 
 def s_client(port, *words, says=b"srvr"):
-    """What openssl's client gets for a four-letter word, and what it tells of the connection."""
+    """Sends a four-letter command with openssl s_client. Returns the response and the connection details."""
     done = subprocess.run(
         ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-CAfile", store("ca.pem"), "-verify_return_error", "-ign_eof", *words],
         input=says, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=PATIENCE)
@@ -193,7 +193,7 @@ def s_client(port, *words, says=b"srvr"):
 
 
 def is_closed_soon(sock, seconds=PATIENCE):
-    """Whether the peer ends the connection within the time; what it says before is passed over."""
+    """Returns whether the peer closes the connection in time. Data that arrives first is discarded."""
     deadline = time.monotonic() + seconds
     while (left := deadline - time.monotonic()) > 0:
         sock.settimeout(left)
@@ -226,7 +226,7 @@ def zkcli(port, lines, *properties, tls=False):
 # --- TLS -----------------------------------------------------------------------------------------------
 
 def case_tls_identities(kind):
-    """The subject of the certificate is the client's identity: in lists, in whoAmI, as super."""
+    """The certificate's subject is the client's identity in ACLs, in whoAmI and as superuser."""
     config = {"X509AuthenticationProvider.superUser": "CN=self made"}
     with tls_server(kind, config) as server:
         with Session(server.secure_port, context("client.pem")) as client:
@@ -237,7 +237,7 @@ def case_tls_identities(kind):
             assert client.create("/bad", [(31, "x509", "no name")]) == "INVALIDACL"
             assert client.get("/own") == client.get("/auth") == "OK"
             assert client.ask(Op.AUTH, frames.auth_body("x509", b""), xid=-4)[0] == "OK"
-        # kazoo's harness makes its certificates of version 1.
+        # kazoo's harness creates X.509 version 1 certificates.
         with Session(server.secure_port, context("client_v1.pem")) as other:
             assert ["x509", "CN=client"] in other.identities()
             assert other.get("/own") == other.get("/auth") == "NOAUTH"
@@ -250,8 +250,8 @@ def case_tls_identities(kind):
 
 
 def case_tls_stores_and_versions(kind):
-    """Stores of all types, both versions of the protocol, as openssl's client sees them."""
-    # Java 17 does not decrypt what openssl 3 makes of a PEM key, nor does Debian's server speak TLS 1.3.
+    """Every store type and both TLS versions, checked with openssl's client."""
+    # Java 17 cannot decrypt PEM keys from openssl 3, and Debian's server does not support TLS 1.3.
     pem = "server.pem" if kind == "apache" else "server_encrypted.pem"
     for keys, trust in [("server_keytool.jks", "trust.p12"), ("server.p12", "trust.jks"), (pem, "trust.pem")]:
         with tls_server(kind, keys=keys, trust=trust) as server:
@@ -262,7 +262,7 @@ def case_tls_stores_and_versions(kind):
 
 
 def case_tls_refused(kind):
-    """No certificate, a stranger's, none that is asked for; and the versions that are enabled."""
+    """A missing, untrusted or unrequested client certificate, and the enabled TLS versions."""
     with tls_server(kind) as server:
         for certificate in [None, "stranger.pem", "client_leaf.pem", "client_expired.pem"]:
             with Session(server.secure_port, context(certificate)) as client:
@@ -288,12 +288,12 @@ def case_tls_much_data(kind):
         assert client.create("/big", data=data) == "OK"
         err, fields = client.ask(Op.GET_DATA, frames.path_watch("/big", True))
         assert err == "OK" and fields["data"] == data
-        # 36 MB of answers before the first is read.
+        # Request 36 MB of responses before reading the first.
         xids = [client.send(Op.GET_DATA, frames.path_watch("/big", False)) for _ in range(40)]
         for xid in xids:
             answer = client.answer(Op.GET_DATA)
             assert answer[0] == xid and answer[2]["data"] == data
-        # Many small writes and reads, the event of the watch among them.
+        # Many small writes and reads, with the watch event among them.
         writes = [client.send(Op.SET_DATA, frames.set_data_body("/big", b"%d" % number, -1)) for number in range(500)]
         seen = []
         while len(seen) < len(writes) + 1:
@@ -304,8 +304,7 @@ def case_tls_much_data(kind):
 
 
 def case_tls_neighbours(kind):
-    """Plain bytes on the port for TLS, TLS on the plain port, half handshakes: those who do it are closed, and nobody else
-    hears of it."""
+    """Plain text on the TLS port, TLS on the plain port and partial handshakes close only those connections."""
     limit = {"netty.server.outstandingHandshake.limit": "3"}
     with tls_server(kind, limit) as server, Session(server.secure_port, context("client.pem"), timeout=20000) as good:
         def works():
@@ -326,12 +325,12 @@ def case_tls_neighbours(kind):
                 pass
         works()
         if kind == "apache":
-            return  # Debian's server reads the limit before it knows that the port is one for TLS, and keeps none
-        # Handshakes that stall. Those beyond the limit are closed at once, and the stalled ones in their time.
+            return  # Debian's server reads the limit before it knows that the port uses TLS, so it enforces none
+        # Stalled handshakes. Those beyond the limit are closed at once, and the others time out.
         hello = client_hello()
         stalled = []
         deadline = time.monotonic() + PATIENCE
-        # One after the other: two shards may take two that come together in any order.
+        # Connect one at a time, because two shards may process simultaneous connections in any order.
         for part in itertools.cycle([hello[:1], hello[:40], hello[:-1]]):
             sock = socket.create_connection(("127.0.0.1", server.secure_port))
             sock.sendall(part)
@@ -343,7 +342,7 @@ def case_tls_neighbours(kind):
         stalled = [sock for sock in stalled if not is_closed_soon(sock, 0.05)]
         assert len(stalled) <= 3, f"{len(stalled)} handshakes go on at once, of 3"
         works()
-        # One byte now and then is no sign of life.
+        # An occasional byte does not extend the timeout.
         begin = time.monotonic()
         left = list(stalled)
         while left and time.monotonic() - begin < PATIENCE:
@@ -370,22 +369,22 @@ def client_hello():
 
 
 def case_tls_broken_record(kind):
-    """A client that sends a broken record while answers wait for its socket ends its own connection, and nothing else."""
+    """A corrupted TLS record while responses are queued closes only that client's connection."""
     with tls_server(kind) as server, Session(server.secure_port, context("client.pem"), timeout=20000) as good:
         assert good.create("/big", data=os.urandom(900_000)) == "OK"
         for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
             if kind == "apache" and version == ssl.TLSVersion.TLSv1_3:
                 continue
             with Session(server.secure_port, context("client.pem", version)) as broken:
-                # 14 MB of answers: more than sockets hold, and less than makes the server stop reading.
+                # 14 MB of responses exceed the socket buffers, but do not make the server stop reading.
                 for _ in range(16):
                     broken.send(Op.GET_DATA, frames.path_watch("/big", False))
                 assert good.get("/big") == "OK"
-                # Below the TLS of Python: a record that nobody sealed.
+                # Bypass Python's TLS and send a record with invalid encryption.
                 with socket.socket(fileno=os.dup(broken.wire.sock.fileno())) as raw:
                     raw.sendall(b"\x17\x03\x03\x00\x20" + bytes(32))
                     assert good.get("/big") == "OK"
-                    # The server goes on to write, if it still wants to.
+                    # Let the server write again, in case it still tries to.
                     assert is_closed_soon(raw), "the connection is still open"
             assert good.get("/big") == "OK"
             with Session(server.secure_port, context("client.pem")) as other:
@@ -393,7 +392,7 @@ def case_tls_broken_record(kind):
 
 
 def case_tls_port_unification(kind):
-    """One port for both. (Debian's server has no handshake on such a port.)"""
+    """TLS and plain clients share one port. (Debian's server completes no handshake on such a port.)"""
     if kind == "apache":
         return
     with tls_server(kind, port_unification=True) as server:
@@ -430,8 +429,8 @@ class Skipped(Exception):
 
 
 def put_load(kind, command):
-    """Lets a client put its load on a server: large answers in a pipeline, and watches that fire among them. Its session timeout is a
-    minute, so no ping helps it soon out of a wait for bytes that its TLS library already has."""
+    """Runs a client's load on a server: large pipelined responses, with watch events among them. The session timeout is
+    a minute. So no ping rescues a client that waits for bytes that its TLS library has already buffered."""
     with tls_server(kind, {"nio.sessionlessCnxnTimeout": "10000"}) as server:
         words = [word.replace("{address}", f"localhost:{server.secure_port}") for word in command]
         done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=60, text=True, errors="replace")
@@ -488,7 +487,7 @@ def case_tls_load_java(kind):
 
 
 def case_tls_load_go(kind):
-    """See put_load. A client written in Go, whose TLS is its own."""
+    """See put_load. A Go client, with Go's own TLS implementation."""
     go = os.environ.get("ZOO_GO") or shutil.which("go")
     library = os.environ.get("ZOO_GOPATH", "/usr/share/gocode")
     if not go or not os.path.exists(f"{library}/src/github.com/samuel/go-zookeeper"):
@@ -500,7 +499,7 @@ def case_tls_load_go(kind):
 
 
 def case_tls_load_rust(kind):
-    """See put_load. A client written in Rust, with rustls. Its first build takes minutes, so it only runs if it is named or was built before."""
+    """See put_load. A Rust client with rustls. Its build takes minutes, so it runs only if named or already built."""
     program = os.path.join(ROOT, "target", "tls_load_rust", "debug", "load")
     if "tls_load_rust" not in sys.argv and not os.path.exists(program):
         raise Skipped("its build takes minutes: tests/py clients.security --case tls_load_rust")
@@ -510,7 +509,7 @@ def case_tls_load_rust(kind):
 
 
 def case_tls_shell(kind):
-    """Our shell and load generator, set up by PEM files and by zkCli's properties; and what they say of a server that they do not trust."""
+    """Our shell and load generator with PEM files and zkCli's properties, and their error for an untrusted server."""
     def ours(*words):
         done = subprocess.run([zoo_binary(), *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
         return done.returncode, done.stdout, done.stderr
@@ -542,7 +541,7 @@ def case_tls_shell(kind):
 # --- SASL ----------------------------------------------------------------------------------------------
 
 def case_sasl_identities(kind):
-    """Who proves a password is its user, in lists too; a user may be super."""
+    """A client with the right password gets the user's identity, also in ACLs. A user can be superuser."""
     with sasl_server(kind, {"superUser": "root"}) as server:
         with Session(server.port) as jack, Session(server.port) as other:
             err, token = jack.login("jack", "secret")
@@ -552,7 +551,7 @@ def case_sasl_identities(kind):
             assert jack.create("/auth", [(31, "auth", "")]) == "OK"
             assert jack.create("/bad", [(31, "sasl", "a@b@c")]) == "INVALIDACL"
             assert other.get("/jack") == other.get("/auth") == "NOAUTH"
-            # An authzid makes nobody somebody else.
+            # An authzid does not change the identity.
             assert other.login("jack", "secret", authzid="super")[0] == "OK"
             assert ["sasl", "jack"] in other.identities() and other.get("/jack") == "OK"
         with Session(server.port) as root:
@@ -564,10 +563,10 @@ def case_sasl_identities(kind):
 
 
 def case_sasl_refused(kind):
-    """What is refused, how, and that the connection ends with it. (Debian's server may end it before its answer is out.)"""
+    """Invalid logins get an error and are disconnected. (Debian's server may close before it sends the response.)"""
     refused = [("AUTHFAILED", None)] + ([(CLOSED, None)] if kind == "apache" else [])
     with sasl_server(kind) as server:
-        # To Debian's server an unknown user has the password of the one who came before (mended in later releases).
+        # Debian's server gives an unknown user the previous user's password. Later releases fix this.
         strangers_password = "strange" if kind == "apache" else "secret"
         for user, password in [("jack", "wrong"), ("nobody", strangers_password), ("jack", "")]:
             with Session(server.port) as client:
@@ -578,7 +577,7 @@ def case_sasl_refused(kind):
             assert client.sasl(b"nonsense") in refused
             assert client.answer(Op.SASL) == CLOSED
         with Session(server.port) as client:
-            # Once is all.
+            # A connection can log in only once.
             assert client.login("jack", "secret")[0] == "OK"
             assert client.sasl(b"") in refused
             assert client.answer(Op.SASL) == CLOSED
@@ -590,7 +589,7 @@ def case_sasl_refused(kind):
 
 
 def case_sasl_required(kind):
-    """sessionRequireClientSASLAuth lets nobody do anything without; allowSaslFailedClients has no say then."""
+    """sessionRequireClientSASLAuth rejects all unauthenticated requests, regardless of allowSaslFailedClients."""
     config = {"sessionRequireClientSASLAuth": "true", "allowSaslFailedClients": "true"}
     with sasl_server(kind, config) as server:
         refused = "SESSIONCLOSEDREQUIRESASLAUTH"
@@ -610,7 +609,7 @@ def case_sasl_failed_may_stay(kind):
 
 
 def case_sasl_switched_off(kind):
-    """No section, no SASL: success and no token, as ever."""
+    """Without a JAAS section, SASL is off: the response is success without a token."""
     with sasl_server(kind, jaas="") as server, Session(server.port) as client:
         assert client.sasl(b"anything") == ("OK", None)
         assert client.sasl(b"") == ("OK", None)
@@ -618,8 +617,8 @@ def case_sasl_switched_off(kind):
 
 
 def case_sasl_in_order(kind):
-    """Answers of SASL stand in order among those of writes and reads that are under way; what comes behind a proof has its
-    identity, and nothing comes behind a refusal. (Apache answers SASL at once.)"""
+    """SASL responses keep their order among pipelined writes and reads. Requests after a login have its identity, and
+    requests after a rejection get no response. (Apache answers SASL at once.)"""
     if kind == "apache":
         return
     with sasl_server(kind) as server:

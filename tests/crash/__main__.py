@@ -1,21 +1,22 @@
-"""Kills a server with SIGKILL in the middle of its work, again and again, and checks what it remembers.
+"""Repeatedly kills a server under load with SIGKILL, and checks the state that it recovers.
 
     tests/py crash                            40 rounds against ours
-    tests/py crash --rounds 200               as in the acceptance
-    tests/py crash --server apache --rounds 10      against Debian's, to see whether the checker itself is right
-    tests/py crash --seed 7 --keep            the same load again; keep the data folder (its place is printed)
-    tests/py crash --sabotage                 the checker's own test: the data folder is put back to an older state, which must
-                                               be found out
+    tests/py crash --rounds 200               the long acceptance run
+    tests/py crash --server apache --rounds 10      against Debian's server, to validate the checker itself
+    tests/py crash --seed 7 --keep            repeat a load, keep the data folder and print its path
+    tests/py crash --sabotage                 test the checker: restore an older copy of the data folder, which the
+                                               checker must detect
 
-Each round: start (in some rounds killed while it still recovers, and started again); compare all znodes with what was
-promised; go on with the sessions; a load of several writers at once, pipelined, with unique values (creates, sets, deletes,
-sequential and ephemeral znodes, multis that succeed and that fail, lists, closed sessions); kill -9 at a random moment. One data folder
-for all rounds, with a small snapCount, so that snapshots, purges and recoveries pile up.
+Each round starts the server, compares all znodes with the acknowledged writes, resumes the sessions, runs a load, and
+sends kill -9 at a random time. Some rounds also kill the server during recovery. The load has several concurrent,
+pipelining writers with unique values. They create, set, delete and list znodes (also sequential and ephemeral ones),
+send multis that succeed or fail, and close sessions. All rounds share one data folder with a small snapCount, so that
+snapshots, purges and recoveries accumulate.
 
-Every acknowledged write must be there, with its zxid; of the requests on their way when the server died, each writer's must
-have taken effect up to some point and no further (see model.py); a multi wholly or not at all; nothing else may be there.
-Then the digest: the checker computes it from all znodes that it reads, and compares it with the server's own (`hash`).
-At the end ours also has to pass `zoo-server log verify` and `zoo-server snapshot verify`.
+Every acknowledged write must exist, with its zxid. Of each writer's requests in flight at the crash, a prefix must have
+taken effect (see model.py). Multis must be atomic, and nothing else may exist. The checker then computes the digest of
+all znodes and compares it with the server's (`hash`). At the end, our server's data must also pass `zoo-server log
+verify` and `zoo-server snapshot verify`.
 """
 
 import argparse
@@ -52,11 +53,11 @@ from tests.lib.servers import Server, four_letters
 
 TOP = "/crash"
 SHARED = "/crash/shared"
-NAMES = 24                   # znodes that a writer works on by name
-WINDOW = 32                  # requests of one writer on their way at one time
-SHARED_MAX = 400             # beyond it the shared folder is emptied at the start of a round
+NAMES = 24                   # the number of znode names that a writer uses
+WINDOW = 32                  # requests in flight per writer
+SHARED_MAX = 400             # above this size, a round first empties the shared folder
 SESSION_MS = 40_000          # longer than a restart takes, so that no session expires on its own
-HASH_EVERY = 128             # the zxids at which a server keeps its digest
+HASH_EVERY = 128             # a server records its digest at multiples of this zxid
 OTHER_ACL = [(31, "world", "anyone"), (1, "ip", "10.0.0.0/8")]
 ANSWER_SECONDS_MAX = 20.0
 
@@ -66,11 +67,11 @@ STAT_NAMES = ("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversi
 
 
 class Wrong(Exception):
-    """The server has broken a promise."""
+    """The server has violated a guarantee."""
 
 
 class Connection:
-    """A session on a socket: frames pushed, answers taken in their order."""
+    """A session on a socket, with pipelined requests."""
 
     def __init__(self, address, session=0, password=bytes(16)):
         self.sock = socket.create_connection(address, timeout=ANSWER_SECONDS_MAX)
@@ -88,7 +89,7 @@ class Connection:
         return frame(request(self.next_xid - 1, op, body))
 
     def frames(self):
-        """The whole frames that have come."""
+        """Returns the complete frames that have arrived."""
         at, data = 0, self.received
         while len(data) - at >= 4:
             end = at + 4 + int.from_bytes(data[at:at + 4], "big")
@@ -112,7 +113,7 @@ class Connection:
             self.received += chunk
 
     def ask(self, op, bodies):
-        """Sends all, then takes all answers: (zxid, err, body)."""
+        """Sends all requests, then reads all responses as (zxid, err, body)."""
         answers = []
         for start in range(0, len(bodies), 500):
             part = bodies[start:start + 500]
@@ -149,15 +150,15 @@ def read_strings(body, at=0):
 # --- one writer ----------------------------------------------------------------------------------------
 
 class Writer:
-    """Makes requests at random in its folder, and knows what each must do."""
+    """Sends random requests within its folder, and predicts the result of each."""
 
     def __init__(self, number, chance):
         self.number = number
         self.chance = chance
         self.folder = f"{TOP}/w{number}"
-        self.acked = Model(self.folder)       # what the server has promised
-        self.planned = None                   # the same with all that is on its way
-        self.on_its_way = deque()             # (request, the error expected, the answer expected)
+        self.acked = Model(self.folder)       # the state after the acknowledged requests
+        self.planned = None                   # the same, including the requests in flight
+        self.on_its_way = deque()             # (request, expected error, expected response)
         self.connection = None
         self.session, self.password = 0, bytes(16)
         self.may_be_closed = False
@@ -166,7 +167,7 @@ class Writer:
         self.answered = Counter()
 
     def connect(self, address):
-        """Goes on with the session if it must or may still live, else opens a new one."""
+        """Resumes the session if it may still exist, otherwise opens a new one."""
         self.on_its_way.clear()
         if self.session:
             connection = Connection(address, self.session, self.password)
@@ -195,7 +196,7 @@ class Writer:
         return f"{self.folder}/k{self.chance.randrange(NAMES)}"
 
     def one(self):
-        """A request that a multi may hold too."""
+        """Returns a request that is also valid inside a multi."""
         chance, nodes = self.chance, self.planned.nodes
         path = self.name()
         node = nodes.get(path)
@@ -254,7 +255,7 @@ class Writer:
         return self.connection.encode(*encode_one(what))
 
     def take(self, payload):
-        """An answer: compares it with what had to come, and notes what is promised by it."""
+        """Checks a response against the prediction, and records what it acknowledges."""
         if not self.on_its_way:
             raise Wrong(f"writer {self.number}: an answer to nothing")
         what, err_due, due = self.on_its_way.popleft()
@@ -287,7 +288,7 @@ class Writer:
         return OK, None
 
     def settle(self, actual, shared, zxid_floor):
-        """After a crash: finds how far the requests on their way got; returns how many took effect."""
+        """After a crash, finds and returns how many of the requests in flight took effect."""
         state = self.acked.copy()
         closed = False
         difference = state.difference(actual, shared, zxid_floor)
@@ -326,7 +327,7 @@ def encode_one(what):
 
 
 def read_multi(err, body):
-    """(error, answers) as Model gives them; the errors are those of the single results."""
+    """Returns (error, results) in the form of Model. The errors come from the individual results."""
     if not body:
         return err, None
     answers, at, errors = [], 0, False
@@ -356,7 +357,7 @@ def read_multi(err, body):
 # --- the whole tree ------------------------------------------------------------------------------------
 
 def read_tree(connection):
-    """Path to (value, stat) of all znodes."""
+    """Returns a map from path to (value, stat) for all znodes."""
     tree = {}
     level = ["/"]
     while level:
@@ -381,7 +382,7 @@ def read_tree(connection):
 
 
 def digest(tree):
-    """AdHash of all znodes, as ZooKeeper's DigestCalculator defines it: what is below /zookeeper does not count."""
+    """Computes the AdHash of all znodes outside /zookeeper, like ZooKeeper's DigestCalculator."""
     total = 0
     for path, (value, stat) in tree.items():
         if path.startswith("/zookeeper/"):
@@ -396,7 +397,7 @@ def digest(tree):
 
 
 def check_digest(server, connection, tree):
-    """Uses up zxids with requests that fail until the server keeps its digest, and compares."""
+    """Consumes zxids with failing requests until the server records its digest, then compares the digests."""
     zxid = 0
     while zxid % HASH_EVERY or not zxid:
         missing = 1 if not zxid else HASH_EVERY - zxid % HASH_EVERY
@@ -449,9 +450,9 @@ class Crash:
     def round(self, number):
         chance = self.chance
         while number and chance.random() < 0.2:
-            # Killed while it recovers: a recovery must be as safe as a run.
+            # Kill it during recovery, which must be as crash-safe as normal operation.
             self.server.spawn()
-            time.sleep(chance.random() * (0.3 if self.options.server == "zoo" else 2.0))  # not to wait: the moment of death
+            time.sleep(chance.random() * (0.3 if self.options.server == "zoo" else 2.0))  # chooses the time of the kill
             self.server.kill()
             self.figures["killed while starting"] += 1
         self.start_seconds.append(self.server.start())
@@ -497,7 +498,8 @@ class Crash:
         for value, path in shared.items():
             shared_by[int(value.split("-")[0])][value] = path
         floor = max(writer.zxid_max for writer in self.writers) if all(w.zxid_max for w in self.writers) else 0
-        # What was on its way may be older than the newest answer to another writer: only a writer's own answers bound it.
+        # A request in flight may precede another writer's newest response. Only a writer's own responses give a lower
+        # bound.
         for writer in self.writers:
             self.figures["on their way"] += len(writer.on_its_way)
             done = writer.settle(folders[writer.folder], shared_by[writer.number], writer.zxid_max)
@@ -520,7 +522,7 @@ class Crash:
         connection.close()
 
     def load(self, seconds):
-        """All writers at once, until the moment of death; then what had been sent is still read."""
+        """Runs all writers until the kill, then reads the responses that the server had already sent."""
         selector = selectors.DefaultSelector()
         for writer in self.writers:
             writer.connection.sock.setblocking(False)
@@ -568,7 +570,7 @@ class Crash:
             return b""
 
     def reopen(self, writer, selector):
-        """The server hung up: only after a closeSession it may."""
+        """Handles a connection that the server closed. This is allowed only after a closeSession."""
         if not writer.may_be_closed or writer.on_its_way:
             raise Wrong(f"writer {writer.number}: the server hung up with {len(writer.on_its_way)} requests on their way")
         writer.may_be_closed = "surely"
@@ -578,7 +580,7 @@ class Crash:
 
 
 def offline_checks(server):
-    """What the server's own tools say of the data folder."""
+    """Checks the data folder with the server's own tools."""
     complaints = []
     for words in (["log", "verify"], ["snapshot", "verify"]):
         binary = server.command()[0]
@@ -622,7 +624,7 @@ def main():
         else:
             crash.server.close()
     if options.sabotage:
-        # Only the last state was put back: a complaint before that is about something else.
+        # Only the last state was restored, so an earlier complaint has another cause.
         found = bool(complaints) and complaints[0].startswith("after the last round")
         print(f"the loss was {'found out' if found else 'NOT found out'}: {' '.join(complaints)[:300]}")
         return 0 if found else 1

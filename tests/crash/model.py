@@ -1,10 +1,10 @@
-"""What the znodes of one writer must be, given what it asked for.
+"""Predicts the znodes of one writer from its requests.
 
-A writer owns a folder: nobody else writes there, and its requests are pipelined on one session, so that they take effect in
-their order. So its folder after a crash is the folder after all acknowledged requests and some first part of those that were
-on their way. `Model.apply` says what one request does and how it must be answered; `matches` compares with what a server has.
+Each writer has a private folder. It pipelines its requests on one session, so they take effect in order. After a crash,
+the folder must therefore reflect all acknowledged requests and a prefix of those in flight. `Model.apply` applies one
+request and predicts its response. `matches` compares the model with a server's state.
 
-A znode is [value, version, aversion, owner, creates, czxid, mzxid]; a zxid of None is one that nobody has told us of yet.
+A znode is [value, version, aversion, owner, creates, czxid, mzxid]. A zxid is None until the server has reported it.
 """
 
 VALUE, VERSION, AVERSION, OWNER, CREATES, CZXID, MZXID = range(7)
@@ -12,8 +12,8 @@ OK, NO_NODE, BAD_VERSION, NODE_EXISTS, NOT_EMPTY, ROLLED_BACK = 0, -101, -103, -
 
 
 class Model:
-    """The folder of one writer: `nodes` by path (the folder itself among them), and `shared`: the values of what it created
-    in the folder of all."""
+    """The state of one writer. `nodes` maps paths to the znodes of its folder, including the folder itself. `shared`
+    holds the values that it created in the shared folder."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -31,7 +31,8 @@ class Model:
         return [other for other in self.nodes if other.startswith(prefix) and "/" not in other[len(prefix):]]
 
     def apply(self, request, session, zxid=None):
-        """Does what `request` does; returns (error, answer): the path of a create, the version of a set, a list for a multi."""
+        """Applies `request` and returns (error, result). The result is a path for create, a version for set, and a list
+        for multi."""
         kind = request[0]
         if kind == "multi":
             return self._multi(request[1], session, zxid)
@@ -40,7 +41,7 @@ class Model:
                 del self.nodes[path]
             return OK, None
         if kind == "shared":
-            # The server chooses its name among those of all writers; the answer tells.
+            # The name depends on the other writers, so only the response reveals it.
             self.shared[request[1]] = None
             return OK, None
         return self._one(request, session, zxid)
@@ -91,14 +92,15 @@ class Model:
             err, answer = self._one(request, session, zxid)
             if err != OK:
                 self.nodes = before.nodes
-                # The header of the answer has the error of the one that failed.
+                # The response header carries the error of the failed operation.
                 return err, [OK] * number + [err] + [ROLLED_BACK] * (len(requests) - number - 1)
             answers.append(answer)
         return OK, answers
 
     def difference(self, actual, shared, zxid_floor):
-        """None if the server has exactly this; else the first difference. `actual`: path to (value, stat); `shared`: the
-        values that the server has of ours. What no one has told us of must be newer than `zxid_floor`."""
+        """Returns the first difference from the server's state, or None. `actual` maps path to (value, stat). `shared`
+        holds this writer's values in the server's shared folder. Zxids that were never reported must be above
+        `zxid_floor`."""
         for path in actual:
             if path not in self.nodes:
                 return f"{path} is there ({actual[path][0]!r}) and should not be"
@@ -128,7 +130,7 @@ class Model:
         return None
 
     def learn(self, actual, shared):
-        """Takes over the zxids and names that the server has told by now."""
+        """Adopts the zxids and names that the server has reported so far."""
         for path, node in self.nodes.items():
             stat = actual[path][1]
             node[CZXID], node[MZXID] = stat["czxid"], stat["mzxid"]

@@ -1,18 +1,18 @@
-"""Real servers as an ensemble, through what happens to ensembles, under the load of concurrent clients.
+"""Injects faults into an ensemble of real servers while concurrent clients use it.
 
     tests/py ensemble                                     three of ours (five, or with observers, where a scenario says so)
-    tests/py ensemble --kinds apache,apache,apache        Debian's, to see whether the tests themselves are right
+    tests/py ensemble --kinds apache,apache,apache        Debian's servers, to validate the tests themselves
     tests/py ensemble --kinds zoo,apache,zoo              mixed
-    tests/py ensemble --only kill --only pause            those whose names contain one of the words
-    tests/py ensemble --long --rounds 20                  all of them, again and again
+    tests/py ensemble --only kill --only pause            the scenarios whose names contain one of the words
+    tests/py ensemble --long --rounds 20                  all scenarios, 20 times
     tests/py ensemble --parallel 2                        two scenarios at a time
     tests/py ensemble --list
 
-After each scenario: every acknowledged write is there; each key's history is linearisable; no session has seen time go back, on
-whichever servers it was; ephemerals are those of living sessions; sequence numbers are unique; all members hold the same tree
-(data, ACLs, all of stat) at one zxid, and its digest. See tests/lib/load.py and history.py.
+These invariants are checked after each scenario. Every acknowledged write exists. Each key's history is linearizable.
+No session has gone back in time, even across servers. Exactly the live sessions have ephemerals. Sequence numbers are
+unique. All members have the same tree (data, ACLs, stat) and digest at one zxid. See tests/lib/load.py and history.py.
 
-Partitions need network namespaces (root); without them this says so and runs the rest.
+Partitions need network namespaces (root). Without them, the test prints a warning and runs the other scenarios.
 """
 
 import os
@@ -37,7 +37,7 @@ from tests.lib.servers import zoo_binary
 SCENARIOS = []
 EPHEMERAL = 1
 OBSERVER_INFO = 16
-# Where servers have to notice that one has fallen silent.
+# For scenarios in which servers must detect a silent peer.
 SOON = {"syncLimit": 4}
 SYNC_SECONDS = CONFIG["tickTime"] * SOON["syncLimit"] / 1000
 
@@ -51,12 +51,12 @@ def others(ensemble, *ids):
 
 
 def back(ensemble, load, *ids):
-    """These start again; all serve, and all clients get on."""
+    """Restarts these members, and waits until all members serve and all clients make progress."""
     ensemble.start(ids)
     load.progress()
 
 
-# --- deaths --------------------------------------------------------------------------------------------
+# --- crashes -------------------------------------------------------------------------------------------
 
 @case()
 def kill_leader(ensemble, load):
@@ -71,7 +71,7 @@ def kill_leader(ensemble, load):
 
 @case()
 def kill_follower(ensemble, load):
-    """kill -9 of a follower, twice; the others serve on"""
+    """kill -9 of a follower, twice; the others keep serving"""
     for _ in range(2):
         leader = ensemble.leader()
         follower = load_choice(load, others(ensemble, leader))
@@ -96,7 +96,7 @@ def kill_all(ensemble, load):
 
 @case()
 def kill_quorum(ensemble, load):
-    """kill -9 of all but one: it must acknowledge nothing; then they return"""
+    """kill -9 of all members but one, which must acknowledge nothing; then they restart"""
     survivor = load_choice(load, ensemble.participants)
     ensemble.kill(*others(ensemble, survivor))
     ensemble.wait("the survivor serves no more", lambda: ensemble[survivor].mode() is None)
@@ -109,7 +109,7 @@ def kill_quorum(ensemble, load):
 
 @case(size=5)
 def five(ensemble, load):
-    """Of five, kill -9 of the leader and a follower at once; then of the next leader's two followers"""
+    """Five members: kill -9 of the leader and a follower at once, then of two followers of the next leader"""
     leader = ensemble.leader()
     ensemble.kill(leader, others(ensemble, leader)[0])
     ensemble.wait_leader(but=[leader, None])
@@ -124,7 +124,7 @@ def five(ensemble, load):
 
 @case(size=4, observers={4})
 def observer(ensemble, load):
-    """An observer: killed, wiped; the leader and a follower killed; it follows on and serves clients"""
+    """An observer is killed and wiped; it keeps following and serving after the leader and a follower are killed"""
     ensemble.kill(4)
     load.progress()
     back(ensemble, load, 4)
@@ -135,7 +135,7 @@ def observer(ensemble, load):
     ensemble.wipe(4)
     back(ensemble, load, leader, 4)
     ensemble.kill(4)
-    # Two of the three vote still: an observer's absence or presence changes nothing.
+    # Two of the three voters remain. The observer does not affect the quorum.
     follower = others(ensemble, ensemble.leader())[0]
     ensemble.kill(follower)
     load.progress()
@@ -145,17 +145,18 @@ def observer(ensemble, load):
 # --- strangers -----------------------------------------------------------------------------------------
 
 def call(address, server):
-    """Calls itself this server, an observer, at a quorum port; what comes back until the leader waits for more or closes."""
+    """Connects to a quorum port as an observer with this id. Returns what the leader sends before it waits or
+    closes."""
     data = struct.pack(">qiq", server, 0x10000, 0)
     with socket.create_connection(address, timeout=10.0) as stranger:
         stranger.sendall(struct.pack(">iqi", OBSERVER_INFO, 0, len(data)) + data + struct.pack(">i", -1))
         return stranger.recv(1 << 16)
 
 
-# Without the limit silent connections would stay longer than the scenario waits.
+# Without this limit, silent connections would outlast the scenario's timeout.
 @case(config={"initLimit": 100})
 def strangers(ensemble, load):
-    """Silent connections fill the leader's quorum and election ports: a killed follower comes back; an unnamed server is refused"""
+    """Silent connections fill the leader's peer ports: a killed follower rejoins, an unlisted server is rejected"""
     leader = ensemble.leader()
     if ensemble[leader].kind != "zoo":
         raise Skip("an Apache leader accepts every server")
@@ -179,7 +180,7 @@ def strangers(ensemble, load):
 
 @case(sure_sync=False, config=SOON)
 def pause_leader(ensemble, load):
-    """SIGSTOP of the leader until another leads, and then some; SIGCONT, twice"""
+    """SIGSTOP of the leader until well after another member leads, then SIGCONT; twice"""
     for _ in range(2):
         leader = ensemble.leader()
         ensemble.pause(leader)
@@ -207,7 +208,7 @@ def pause_follower(ensemble, load):
 
 @case(sure_sync=False, quick=False, config=SOON)
 def pause_all(ensemble, load):
-    """SIGSTOP of all, longer than any timeout of theirs, as a suspended machine; they wake one by one"""
+    """SIGSTOP of all members for longer than every timeout, like a suspended machine; they resume one by one"""
     ensemble.pause(*ensemble.ids)
     load.run_for(2 * SYNC_SECONDS)
     for identity in ensemble.ids:
@@ -219,7 +220,7 @@ def pause_all(ensemble, load):
 
 @case(size=4, observers={4}, config=SOON)
 def asleep(ensemble, load):
-    """A leader, follower or observer that was suspended (SIGSTOP) until its clients' sessions expired does not answer these clients"""
+    """A member of any role is paused (SIGSTOP) until its clients' sessions expire; it must not answer them"""
     late = {}
     leader = ensemble.leader()
     for role, victim in (("follower", others(ensemble, leader)[0]), ("observer", 4), ("leader", leader)):
@@ -236,7 +237,7 @@ def asleep(ensemble, load):
         leader = ensemble.wait_settled()
         load.progress()
     told = f"answers to sessions that are over, and milliseconds until the last: {late}"
-    # Apache's servers answer for some hundred milliseconds.
+    # Apache's servers keep responding for a few hundred milliseconds.
     if any(count for server, (count, _) in late.items() if "zoo" in server):
         raise Wrong(told)
     return told
@@ -251,7 +252,7 @@ def stands_still(pid):
 
 
 def are_over(member, clients, paths):
-    """Whether none of these ephemerals is left on this member. The clients ask for something in any case."""
+    """Returns whether all these ephemerals are gone from this member. The clients send a request in any case."""
     for client in clients:
         ask(client)
     try:
@@ -264,13 +265,14 @@ def are_over(member, clients, paths):
 
 
 def ask(client):
-    """Pings and reads, and waits for no answer."""
+    """Sends a ping and a read without waiting for the responses."""
     client.ping()
     client.socket.send(frame(request(1, Op.EXISTS, path_watch("/", False))))
 
 
 def answers_until_closed(ensemble, clients):
-    """What these clients are answered with success until the last is closed: how many, and after how many milliseconds the last."""
+    """Reads until all these clients are disconnected. Returns the number of successful responses, and the time of the
+    last one in milliseconds."""
     begin, count, last_ms, left = time.monotonic(), 0, 0, list(clients)
 
     def are_closed():
@@ -319,13 +321,13 @@ class SmallDisk:
 
 @case(prepare=lambda: SmallDisk(1))
 def full_disk(ensemble, load):
-    """The disk of one member is full: the others serve; with room it returns, if need be by a restart"""
+    """One member's disk is full and the others serve; it rejoins once there is space, after a restart if necessary"""
     return with_full_disk(ensemble, load, 1)
 
 
 @case(prepare=lambda: SmallDisk(3))
 def full_disk_of_leader(ensemble, load):
-    """The same of the leader: another member takes over"""
+    """The leader's disk is full, and another member takes over"""
     while (leader := ensemble.leader()) != 3:
         ensemble.kill(leader)
         ensemble.wait_leader(but=[leader, None])
@@ -335,7 +337,7 @@ def full_disk_of_leader(ensemble, load):
 
 @case()
 def hanging_disk(ensemble, load):
-    """A follower's disk hangs for four seconds under many clients: the others serve, and it goes on when the disk does"""
+    """A follower's disk hangs for four seconds under load; the others serve, and it resumes when the disk does"""
     if ensemble[1].kind != "zoo":
         raise Skip("only our disks hang on purpose")
     leader = ensemble.leader()
@@ -344,7 +346,7 @@ def hanging_disk(ensemble, load):
     ensemble[follower].fault = "hang:300"
     back(ensemble, load, follower)
     addresses = ["{}:{}".format(*ensemble.addresses()[identity]) for identity in (leader, follower)]
-    # Many batches from the leader, and requests of many clients of its own, that come one by one.
+    # The follower receives many batches from the leader, and single requests from many of its own clients.
     with (writing(addresses[0], connections=64, outstanding=1, data=100),
           writing(addresses[1], connections=1500, outstanding=1, data=100, rate=3000)):
         wait_for_writes(ensemble, leader, 100_000)
@@ -357,7 +359,7 @@ def with_full_disk(ensemble, load, identity):
     fill(disk)
     ensemble.note(f"the disk of server {identity} is full")
     ended = ensemble.allow_end(identity)
-    # Enough to need more room than the server has laid by.
+    # Write more than the server has preallocated.
     for _ in range(2):
         grow(ensemble, 20 if ensemble[identity].kind == "zoo" else 2)
         load.progress()
@@ -376,7 +378,7 @@ def with_full_disk(ensemble, load, identity):
 
 
 def grow(ensemble, megabytes):
-    """Writes so much through whoever serves, and takes it away."""
+    """Writes this much data through any serving member, and deletes it again."""
     from tests.lib.client import Client, Gone, Refused
     made = 0
     while made < megabytes * 16:
@@ -396,7 +398,7 @@ def grow(ensemble, megabytes):
 
 @case()
 def wiped_under_full_load(ensemble, load):
-    """A follower without data comes back while clients write as fast as they can, with all that was written meanwhile before it serves"""
+    """An empty follower rejoins under full write load, and catches up on all writes before it serves"""
     leader = ensemble.leader()
     follower = load_choice(load, others(ensemble, leader))
     ensemble.kill(follower)
@@ -408,7 +410,7 @@ def wiped_under_full_load(ensemble, load):
         ensemble.spawn([follower])
         ensemble.wait("the leader's state", lambda: "installing snapshot from leader" in ensemble[follower].log(known)
                       or ensemble[follower].mode() == "follower")
-        # As a great state on a slow disk would take: some two hundred megabytes are on their way to it.
+        # Simulates a large state on a slow disk: about 200 MB of writes queue up for the follower.
         ensemble.pause(follower)
         wait_for_writes(ensemble, leader, 20_000)
         ensemble.resume(follower)
@@ -422,14 +424,14 @@ def wiped_under_full_load(ensemble, load):
 
 @case(config={"tickTime": 500, "initLimit": 2, "syncLimit": 12})
 def slow_installation(ensemble, load):
-    """A follower without data joins at the first attempt under load, although installing the snapshot takes far longer than initLimit"""
+    """An empty follower joins at the first attempt under load, although its snapshot takes far longer than initLimit"""
     if ensemble[1].kind != "zoo":
         raise Skip("an Apache leader does not wait longer than initLimit")
     leader = ensemble.leader()
     follower = load_choice(load, others(ensemble, leader))
     ensemble.kill(follower)
     ensemble.wipe(follower)
-    # One of the syncs of the state takes four seconds, and initLimit is one.
+    # One sync of the snapshot takes four seconds, and initLimit is one second.
     ensemble[follower].fault = "hang:10"
     host, port = ensemble.addresses()[leader]
     with writing(f"{host}:{port}", keys=5_000, data=10_000, rate=500) as is_writing:
@@ -445,7 +447,7 @@ def slow_installation(ensemble, load):
 
 
 def wait_for_writes(ensemble, leader, count):
-    """Until so many more are committed."""
+    """Waits until this many more writes are committed."""
     def zxid():
         found = re.search(r"^Zxid: 0x(\w+)", ensemble[leader].ask("srvr"), re.MULTILINE)
         return int(found.group(1), 16) if found else 0
@@ -455,7 +457,8 @@ def wait_for_writes(ensemble, leader, count):
 
 @contextmanager
 def writing(address, **options):
-    """`zoo-server bench` writes for a minute at most, or until the block ends; gives what says whether it still does."""
+    """Runs `zoo-server bench` until the block ends, for at most a minute. Yields a function that reports whether it is
+    still running."""
     options = {"connections": 8, "outstanding": 64, "keys": 1000, "duration": "60s", **options}
     words = ["set", "--hosts", address, "--keep", *(word for key, value in options.items() for word in (f"--{key}", str(value)))]
     process = subprocess.Popen([zoo_binary(), "bench", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -470,7 +473,7 @@ def writing(address, **options):
 
 @case(sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
 def rolling_restart(ensemble, load):
-    """Each member restarted in turn, in order (SIGTERM), the leader too; no client loses its session"""
+    """Each member, including the leader, is stopped (SIGTERM) and restarted in turn; no client loses its session"""
     for identity in ensemble.ids:
         ensemble.stop(identity)
         load.progress()
@@ -490,7 +493,7 @@ def rolling_kill(ensemble, load):
 
 @case(size=4, start=(1, 2, 3), initial=(1, 2, 3), config=reconfig.CONFIG)
 def reconfigured(ensemble, load):
-    """A fourth joins; the leader is removed, then demoted; a follower observes for a while; all restart; the first comes back"""
+    """A fourth joins; the leader is removed, then demoted; a follower observes; all restart; the first rejoins"""
     return reconfig.growing_and_shrinking(ensemble, load)
 
 
@@ -498,7 +501,7 @@ def reconfigured(ensemble, load):
 
 @case(network="namespaces", sure_sync=False, config=SOON)
 def leader_cut_off(ensemble, load):
-    """The leader reaches no other and no other reaches it, clients reach all; then it returns"""
+    """The leader is cut off from the other members, but not from clients; then the partition heals"""
     leader = ensemble.leader()
     ensemble.cut({leader}, others(ensemble, leader))
     ensemble.wait_leader(but=[leader, None])
@@ -511,7 +514,7 @@ def leader_cut_off(ensemble, load):
 
 @case(network="namespaces", config=SOON)
 def follower_cut_off(ensemble, load):
-    """A follower reaches no one; then it returns"""
+    """A follower is cut off from the other members; then the partition heals"""
     leader = ensemble.leader()
     follower = load_choice(load, others(ensemble, leader))
     ensemble.cut({follower}, others(ensemble, follower))
@@ -524,7 +527,7 @@ def follower_cut_off(ensemble, load):
 
 @case(network="namespaces", sure_sync=False, config=SOON)
 def leader_is_not_heard(ensemble, load):
-    """One way: what the leader sends is lost, what the others send arrives"""
+    """One-way partition: only the packets from the leader are lost"""
     leader = ensemble.leader()
     ensemble.cut({leader}, others(ensemble, leader), one_way=True)
     ensemble.wait_leader(but=[leader, None])
@@ -536,7 +539,7 @@ def leader_is_not_heard(ensemble, load):
 
 @case(network="namespaces", sure_sync=False, config=SOON)
 def leader_does_not_hear(ensemble, load):
-    """One way: what the others send to the leader is lost, what it sends arrives"""
+    """One-way partition: only the packets to the leader are lost"""
     leader = ensemble.leader()
     ensemble.cut(others(ensemble, leader), {leader}, one_way=True)
     ensemble.wait("the leader steps down", lambda: ensemble[leader].mode() != "leader")
@@ -548,7 +551,7 @@ def leader_does_not_hear(ensemble, load):
 
 @case(network="namespaces", sure_sync=False, config=SOON)
 def all_cut_off(ensemble, load):
-    """No one reaches anyone: nothing is acknowledged; then all return"""
+    """All members are cut off from each other and acknowledge nothing; then the partition heals"""
     for identity in ensemble.ids:
         ensemble.cut({identity}, [other for other in ensemble.ids if other > identity])
     ensemble.wait("no one serves", lambda: not any(ensemble.modes().values()))
@@ -563,7 +566,7 @@ def all_cut_off(ensemble, load):
 
 @case(network="namespaces", size=5, sure_sync=False, config=SOON)
 def split(ensemble, load):
-    """Five, split in two with the leader and three without: the three go on; then the other way round"""
+    """Five members split into two with the leader and three without, which continue; then the other way around"""
     for _ in range(2):
         leader = ensemble.leader()
         minority = {leader, others(ensemble, leader)[0]}

@@ -1,14 +1,14 @@
-"""How long an ensemble of three is without a leader: the leader is killed (-9); how long until a write that was sent after that is
-acknowledged? Ours and Apache's in turn, on one machine.
+"""Measures failover in an ensemble of three: the time from kill -9 of the leader until a later write is acknowledged.
+Our servers and Apache's alternate on one machine.
 
     tests/py ensemble.failover                            ours and Apache's, 20 times each
     tests/py ensemble.failover --kinds apache --rounds 5
-    tests/py ensemble.failover --java="-Xms1g -Xmx4g"     other flags for the Java machine than the small heap of the tests
+    tests/py ensemble.failover --java="-Xms1g -Xmx4g"     JVM flags, instead of the small heap of the tests
     tests/py ensemble.failover --at-most 0.334            fails if ours takes more than a third of Apache's, median and maximum
 
-Both have the zoo.cfg of ZooKeeper's sample (tickTime 2000, initLimit 10, syncLimit 5). To each server one client with a session of
-its own writes, 5 ms after its last answer or refusal, and comes back with its session as soon as it is let in: the same
-for both kinds. The ensemble whose turn it is not stands idle.
+Both use ZooKeeper's sample zoo.cfg (tickTime 2000, initLimit 10, syncLimit 5) and the same load. Each server has one
+client with its own session. The client writes 5 ms after its last response or error, and resumes its session as soon as
+the server accepts it. One ensemble is idle while the other is measured.
 """
 
 import argparse
@@ -28,7 +28,7 @@ FAILOVER_SECONDS_MAX = 90.0
 
 
 class Prober:
-    """Writes through one member all the time, while it is awake."""
+    """Writes continuously through one member, unless it is paused."""
 
     def __init__(self, ensemble, identity):
         self.ensemble, self.identity = ensemble, identity
@@ -121,7 +121,7 @@ class Side:
         return leader, took
 
 
-# A write that was sent right behind the signal may still have been answered by the dying leader.
+# The dying leader may still have answered a write that was sent just after the signal.
 GRACE_SECONDS = 0.002
 
 

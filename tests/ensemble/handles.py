@@ -1,14 +1,14 @@
-"""Servers close the connection that a session has left, and all connections of a session that has ended, on any two servers.
+"""Checks that servers close the connection that a session has left, and all connections of an ended session.
 
-If two clients both believe that they have a session, both believe that they hold its locks. For every ordered pair of servers, the same one
-included, a session is opened on the first and taken over on the second. Then
+If two clients both believe that they have a session, both believe that they hold its locks. For every ordered pair of
+servers, including a server with itself, a session is opened on the first and resumed on the second. The cases are:
 
-- move: the first connection gets no answer any more;
+- move: the first connection gets no more responses;
 - close: the second ends the session, and the first is closed; or the first does, and the second is closed;
-- expire: the second falls silent, the first goes on pinging, and the session expires all the same.
+- expire: the second goes silent and the first keeps pinging, but the session still expires.
 
-Apache's followers do not close a connection that the session has left, and its leader counts their pings: where one of them is
-concerned, only the end of the session has to arrive.
+Apache's followers keep a connection that the session has left, and Apache's leader counts its pings. So if an Apache
+server is involved, the test checks only that the end of the session reaches the client.
 
     tests/py ensemble.handles [zoo,zoo,zoo ...]        the kinds of the servers; the last of four observes
 """
@@ -25,9 +25,9 @@ from tests.lib.servers import Server
 
 SESSION_MS = 2000
 LIVES_MS = 20_000
-# How long a busy machine may take for what needs no timeout.
+# The time that a busy machine may take for a step that involves no timeout.
 PATIENCE_SECONDS = 8.0
-# Pairs that are looked at together: most of the time they wait for sessions to expire.
+# Pairs that are tested concurrently. They mostly wait for sessions to expire.
 TOGETHER = 4
 
 
@@ -50,7 +50,7 @@ def is_answered(client):
 
 
 class Pair:
-    """A session whose client was on `first` and is on `second`, and an ephemeral of its own."""
+    """A session with one ephemeral, whose client has moved from `first` to `second`."""
 
     numbers = itertools.count()
 
@@ -65,7 +65,7 @@ class Pair:
         try:
             self.newer = Client(server.host, server.port, answer_seconds=PATIENCE_SECONDS, **self.older.ticket())
         except Gone:
-            pass  # it had not yet heard of the transaction that the client has seen
+            pass  # the server has not yet applied the last transaction that the client saw
         return self.newer
 
     def is_over(self, watcher):
@@ -82,7 +82,7 @@ def end(client):
 
 
 def check(first, second, watcher, ours):
-    """What is wrong, in words. `ours`: the first server and the leader are ours."""
+    """Describes what is wrong. `ours`: the first server and the leader are ours."""
     wrong = []
     pair = Pair(first, second)
     if ours and not until(lambda: not is_answered(pair.older)):
@@ -103,7 +103,7 @@ def check(first, second, watcher, ours):
         if until(lambda: pair.is_over(watcher), 2.0) and not until(lambda: not is_answered(pair.newer)):
             wrong.append("closed by the older connection, and the newer one is answered")
     except Gone:
-        pass  # it was closed before it could
+        pass  # the server closed the connection first
     pair.drop()
 
     if ours:
@@ -121,7 +121,7 @@ def check(first, second, watcher, ours):
 
 
 def judge(servers, leader, name):
-    """All pairs of these servers."""
+    """Checks all pairs of these servers."""
     def wrong_with(pair):
         first, second = pair
         watcher = Client(leader.host, leader.port, timeout_ms=60_000, answer_seconds=PATIENCE_SECONDS)
@@ -142,7 +142,7 @@ def main():
     failures = 0
     if len(sys.argv) == 1:
         with Server("zoo", {"tickTime": 500, "minSessionTimeout": 1000, "zoo.shards": 3, "maxClientCnxns": 0}) as server:
-            # Connections go to the shards in turn.
+            # Connections are assigned to the shards round-robin.
             failures += judge([server] * 3, server, "standalone, 3 shards")
     for kinds in sys.argv[1:] or ["zoo,zoo,zoo,zoo", "zoo,apache,zoo"]:
         kinds = kinds.split(",")

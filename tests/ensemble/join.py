@@ -1,13 +1,13 @@
-"""A follower whose disk was wiped joins again while clients write: how long that takes, and what it costs the leader and the clients.
+"""Measures how long a wiped follower takes to rejoin under write load, and the cost for the leader and the clients.
 
     tests/py ensemble.join                                    500,000 znodes of 1 KB, 10,000 writes/s, initLimit=5; limits: 60 s and 128 MiB
     tests/py ensemble.join --znodes 250000 --init-limit 2
     tests/py ensemble.join --away 60                          the follower keeps its disk and is away for a minute
-    tests/py ensemble.join --kinds apache,apache,apache       the same of Apache's servers
-    tests/py ensemble.join --kinds zoo,zoo,apache             the last one is the one that joins
+    tests/py ensemble.join --kinds apache,apache,apache       the same with Apache's servers
+    tests/py ensemble.join --kinds zoo,zoo,apache             the last server joins
 
-Fails if the follower is not back within --seconds-max, needs more than one attempt, or the leader's memory grows by more than
---growth-max. The leader's memory is what it holds by itself (RssAnon), compared with the most that it held under the same load before.
+Fails if the follower is not back within --seconds-max, needs more than one attempt, or the leader's memory grows by
+more than --growth-max. Memory means RssAnon, and growth is relative to the leader's earlier peak under the same load.
 """
 
 import argparse
@@ -37,18 +37,18 @@ def bench(ensemble, hosts, options, *words):
 
 
 def most_memory(member, seconds):
-    """The most that a server holds within so many seconds."""
+    """Returns a server's peak memory during this many seconds."""
     most, deadline = 0, time.monotonic() + seconds
     while time.monotonic() < deadline:
         most = max(most, memory_mib(member.pid))
-        time.sleep(POLL_SECONDS)  # the interval of a measurement
+        time.sleep(POLL_SECONDS)  # the sampling interval
     return most
 
 
 def measure(ensemble, options):
     joiner = len(ensemble.ids)
     ensemble.start()
-    # The leader is to be one of the others.
+    # Another member must be the leader.
     if ensemble.leader() == joiner:
         ensemble.kill(joiner)
         ensemble.wait_leader(but=[joiner, None])
@@ -72,7 +72,7 @@ def measure(ensemble, options):
         ensemble.spawn([joiner])
         while (is_away := ensemble[joiner].mode() != "follower") and time.monotonic() < begin + options.seconds_max:
             most = max(most, memory_mib(ensemble[leader].pid))
-            time.sleep(POLL_SECONDS)  # the interval of a measurement
+            time.sleep(POLL_SECONDS)  # the sampling interval
         took = time.monotonic() - begin
         if load.poll() is not None:
             raise SystemExit(f"the load has ended early\n{ensemble.report()}")

@@ -1,21 +1,22 @@
-"""The holder of a lock loses its session, and another client acquires the lock. For how long do both believe that they hold it? With our
-servers they may not overlap for longer than with Apache's in the same run.
+"""Measures how long two clients both believe that they hold a lock, after the old holder has lost its session. The
+overlap with our servers must not exceed that with Apache's in the same run.
 
     tests/py ensemble.locks                               three rounds
-    tests/py ensemble.locks --rounds 10 --only paused     more rounds of the ways whose names contain the word
-    tests/py ensemble.locks --long                        all ways
-    tests/py ensemble.locks --kinds apache,apache         Apache's servers against themselves: how much is noise?
+    tests/py ensemble.locks --rounds 10 --only paused     more rounds of the cases whose names contain the word
+    tests/py ensemble.locks --long                        all cases
+    tests/py ensemble.locks --kinds apache,apache         Apache's servers against themselves, to measure the noise
     tests/py ensemble.locks --list
 
-Both ensembles have three voters and an observer, and go through the same steps at the same time, so that noise of the machine reaches both.
-In each step several clients hold locks on the leader, a follower and the observer: by kazoo's Lock and Election, and over a raw connection
-that keeps reading (tests/lib/holders.py). For each lock another client waits in kazoo's recipe, on members that are left alone.
+Both ensembles have three voters and an observer. They run the same steps at the same time, so that the machine's noise
+affects both. In each step, several clients hold locks on the leader, a follower and the observer. They use kazoo's Lock
+and Election, or a raw connection that keeps reading (tests/lib/holders.py). For each lock, another client waits in
+kazoo's recipe on a member without faults.
 
-The worst holder of a round counts, and the median of all rounds. Ours may exceed Apache's by what the measurement can be wrong by: two
-intervals between reads, and how late a sleeping process wakes up on this machine. One more tick is allowed where two timeouts race that both
-servers check once per tick. A single long overlap may be noise: the way is played again, and a second one counts.
+The result is the median over all rounds of each round's worst holder. Ours may exceed Apache's by the measurement
+error: two read intervals plus the machine's wake-up delay. One more tick is allowed where two timeouts race that both
+servers check once per tick. A single long overlap may be noise, so the case is repeated and only a second one fails.
 
-Partitions need network namespaces (root). Without them the test says so and runs the rest.
+Partitions need network namespaces (root). Without them, the test prints a warning and runs the other cases.
 """
 
 import argparse
@@ -39,12 +40,12 @@ from tests.lib.client import Client, Gone, Refused
 from tests.lib.ensemble import Ensemble, namespaces_permitted
 from tests.lib.holders import PROMPT, READ_SECONDS, RECIPES, Holder, Host, take
 
-# Long enough that a server which notices something only at its next tick stands out from the noise.
+# Long enough that a delay of one tick stands out from the noise.
 TICK_MS = 1000
 TICK_SECONDS = TICK_MS / 1000
 SYNC_TICKS = 3
 SESSION_MS = 1500
-# Where the session is closed: kazoo pings once in a third of it, and must not find out by its ping alone.
+# For cases that close the session. kazoo pings after a third of this timeout, and must learn of the close earlier.
 LONG_SESSION_MS = 12_000
 MOVES = 6
 CONFIG = {"tickTime": TICK_MS, "syncLimit": SYNC_TICKS, "initLimit": 80, "minSessionTimeout": SESSION_MS}
@@ -73,7 +74,7 @@ class Successor:
         try:
             take(self.client, self.recipe, self.path, self.lead)
         except KazooException:
-            pass  # the trial is over
+            pass  # the trial has ended
 
     def lead(self):
         self.since = time.monotonic()
@@ -94,7 +95,7 @@ class Trial:
     """Holders on members of several roles, and a successor for each of them."""
 
     def __init__(self, world, places, *, spared=None, host=None, recipes=ALL, timeout_ms=SESSION_MS):
-        """`places`: role to member. `spared`: the members that successors may use."""
+        """`places` maps each role to a member. `spared` lists the members that successors may use."""
         self.ensemble, self.host = world.ensemble, host or world.host
         self.pairs = []
         for role, member in places.items():
@@ -113,7 +114,7 @@ class Trial:
         try:
             return len(self.client.get_children(pair.path)) == 2
         except NoNodeError:
-            return False  # this member does not know it yet
+            return False  # this member has not applied it yet
 
     def address(self, member):
         return "{}:{}".format(*self.ensemble.addresses()[member])
@@ -122,7 +123,8 @@ class Trial:
         return [pair.holder for pair in self.pairs if role in (None, pair.role)]
 
     def share(self, role, member):
-        """On another member a further client joins the session of each of the role's holders. It counts as a holder, too."""
+        """For each holder of this role, a second client joins its session on another member. That client also counts as
+        a holder."""
         last = {pair.path: pair for pair in self.pairs if pair.role == role}
         joined = [replace(pair, recipe="shared", holder=self.host.share(pair.holder, self.address(member))) for pair in last.values()]
         for pair in joined:
@@ -130,25 +132,26 @@ class Trial:
         self.pairs += joined
 
     def wait_taken(self):
-        """Until all successors have their locks, or long enough."""
+        """Waits until all successors have their locks, or until a timeout."""
         deadline = time.monotonic() + TAKEN_SECONDS_MAX
         for pair in self.pairs:
             pair.successor.has_it.wait(max(0.0, deadline - time.monotonic()))
 
     def wait_doubt(self):
-        """Until no old holder believes any more, or long enough."""
+        """Waits until no old holder believes that it has its lock, or until a timeout."""
         deadline = time.monotonic() + OVER_SECONDS_MAX
         while any(holder.believes() for holder in self.holders()) and time.monotonic() < deadline:
             time.sleep(0.02)  # the polling interval of a bounded wait
 
     def wait_over(self):
-        """Until all old holders know that their session is over, or long enough."""
+        """Waits until all old holders know that their session has ended, or until a timeout."""
         deadline = time.monotonic() + OVER_SECONDS_MAX
         for holder in self.holders():
             holder.over.wait(max(0.0, deadline - time.monotonic()))
 
     def overlaps(self, since=0.0):
-        """Role to recipe to the longest overlap in seconds, none before `since`. A lock that does not pass on counts as infinite."""
+        """Returns the longest overlap after `since`, in seconds, by role and recipe. A lock that its successor never
+        acquires counts as infinite."""
         worst = {}
         for pair in self.pairs:
             if pair.holder.error:
@@ -170,7 +173,7 @@ class Trial:
         self.client.close()
 
 
-# --- what happens to holders ---------------------------------------------------------------------------
+# --- the cases -----------------------------------------------------------------------------------------
 
 class World:
     """An ensemble with its clients."""
@@ -195,7 +198,7 @@ class World:
         self.ensemble.close()
 
     def roles(self):
-        """Role to member."""
+        """Returns a map from role to member."""
         leader = self.ensemble.wait_settled()
         follower = next(identity for identity in self.ensemble.participants if identity != leader)
         return {"leader": leader, "follower": follower, "observer": OBSERVER}
@@ -219,7 +222,7 @@ class World:
         self.ensemble.wait("the session is closed", is_closed)
 
 
-# Each of these ends the sessions of holders in its own way, and returns the overlaps. The table shows their comments.
+# Each case ends the holders' sessions in a different way and returns the overlaps. The table shows the docstrings.
 
 def closed_elsewhere(world):
     """A second client closes the session on another member"""
@@ -261,7 +264,7 @@ def taken_over(world):
 def moved(world):
     """The session moves from member to member, then it is closed"""
     places = world.roles()
-    # In one order for both ensembles, so that they get the same routes.
+    # Use a fixed order, so that both ensembles get the same routes.
     members = [*places.values(), *world.others(places)]
     with Trial(world, places, recipes=["raw"], timeout_ms=LONG_SESSION_MS) as trial:
         for role in places:
@@ -286,7 +289,7 @@ def closed_by_older(world):
             for holder in older:
                 world.host.drop(holder)
                 holder.over.wait(OVER_SECONDS_MAX)
-                # In case that the server had closed its connection before.
+                # The server may already have closed its connection.
                 world.close_session(holder, places[role])
         trial.wait_taken()
         trial.wait_over()
@@ -330,7 +333,7 @@ def member_paused(world, places):
 
 
 def member_paused_long(world, places):
-    """The member is paused until the leader gives it up"""
+    """The member is paused until the leader drops it"""
     ensemble, leader = world.ensemble, world.roles()["leader"]
 
     def learners():
@@ -351,12 +354,12 @@ def member_cut_off(world, places):
 
 
 def member_mute(world, places):
-    """The member reaches no other, but hears them"""
+    """The member can receive from the others, but not send"""
     return while_cut(world, places, lambda ensemble, others: ensemble.cut(places.values(), others, one_way=True))
 
 
 def member_deaf(world, places):
-    """The member hears no other, but reaches them"""
+    """The member can send to the others, but not receive"""
     return while_cut(world, places, lambda ensemble, others: ensemble.cut(others, places.values(), one_way=True))
 
 
@@ -394,12 +397,13 @@ def member_killed(world, places):
         return trial.overlaps()
 
 
-# The ways that leave the members alone run at the same time. The others run one after the other: on the leader, and on a follower and the
-# observer at once.
+# Cases without member faults run concurrently. The others run one at a time: on the leader, and on a follower and the
+# observer together.
 TO_SESSIONS = [closed_elsewhere, closed_beside, closed_by_older, moved, taken_over, client_paused, client_cut_off]
 TO_MEMBERS = [(member_paused, "leader"), (member_paused, "learners"), (member_paused_long, "learners"), (member_cut_off, "leader"),
               (member_cut_off, "learners"), (member_killed, "leader"), (member_killed, "learners")]
-# Only with --long. A leader that hears nobody is not among them: its votes can keep the others from electing a new one, Apache's, too.
+# Only with --long. A leader that cannot receive is left out, because its votes can block the next election, with
+# Apache's servers too.
 MORE_TO_MEMBERS = [(machine_paused, "leader"), (machine_paused, "learners"), (member_mute, "leader"), (member_mute, "learners"),
                    (member_deaf, "learners")]
 WAYS = [*TO_SESSIONS, *dict.fromkeys(each for each, _ in TO_MEMBERS + MORE_TO_MEMBERS)]
@@ -449,13 +453,13 @@ class Comparison:
         return max(world.host.late() for world in self.worlds)
 
     def allowance(self, way, role):
-        """By how many seconds our median may exceed Apache's."""
-        # The link of a learner and the sessions of its clients time out at the same time, on different members and ticks.
+        """Returns by how many seconds our median may exceed Apache's."""
+        # A learner's link and its clients' sessions time out together, but on different members and ticks.
         do_timeouts_race = way in (member_cut_off, member_mute, member_deaf) and role != "leader"
         return (TICK_SECONDS if do_timeouts_race else 2 * READ_SECONDS) + self.noise()
 
     def is_longer(self, way, role):
-        """Whether our holders overlap for longer: usually, or more than once by more than a tick."""
+        """Returns whether our holders overlap for longer: in the median, or more than once by more than a tick."""
         apache, ours = self.overlaps[way, role]
         return median(ours) > median(apache) + self.allowance(way, role) or len(self.outliers(way, role)) > 1
 
@@ -464,11 +468,11 @@ class Comparison:
         return [overlap for overlap in ours if overlap > max(apache) + TICK_SECONDS + self.noise()]
 
     def doubtful(self):
-        """The ways that need more rounds."""
+        """Returns the cases that need more rounds."""
         return {way for way, role in self.overlaps if self.is_longer(way, role) or self.outliers(way, role)}
 
     def table(self):
-        """Prints it; how many lines are wrong."""
+        """Prints the table. Returns the number of failing rows."""
         names = [world.kind for world in self.worlds]
         print(f"TABLE {'how the holder of a lock loses its session':58} {'on':9} {names[0]:>17} {names[1]:>17} {'allowed':>9}")
         wrong = 0
@@ -516,7 +520,7 @@ def main():
             list(pool.map(lambda world: world.ensemble.start(), worlds))
         comparison = Comparison(worlds)
         comparison.play(chosen, options.rounds)
-        # What looks wrong may be noise of the machine: more rounds decide.
+        # A failure may be noise, so run more rounds.
         if doubtful := comparison.doubtful():
             print(f"again: {', '.join(way.__name__ for way in doubtful)}")
             comparison.play(doubtful, options.rounds)

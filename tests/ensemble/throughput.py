@@ -1,11 +1,13 @@
-"""Durable pipelined writes over an ensemble of three, a first look: ours and Apache's in turn, on one machine, as a ratio.
+"""Roughly compares durable pipelined writes in an ensemble of three. Our servers and Apache's alternate on one machine,
+and the result is the ratio.
 
     tests/py ensemble.throughput                          three rounds
     tests/py ensemble.throughput --kinds apache --rounds 1 --seconds 4
     tests/py ensemble.throughput --at-least 2.5           fails below this ratio
 
-The load is `zoo-server bench set` (one thread; 32 connections spread over the members, 32 setData of 100 bytes outstanding on
-each). Only the ensemble that is measured runs. Default durability: every write is on the disks of two before it is acknowledged.
+The load is `zoo-server bench set` with one thread and 32 connections, spread over the members. Each connection has 32
+setData requests of 100 bytes in flight. Only the measured ensemble runs. Durability is the default: two members sync
+each write before it is acknowledged.
 """
 
 import argparse
@@ -19,14 +21,14 @@ from tests import ROOT
 from tests.lib.ensemble import Ensemble
 
 CONFIG = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "preAllocSize": None, "snapCount": None}
-# As an operator starts it: the virtual machine chooses its compiler and collector; nothing is logged for each connection.
+# As in production: the JVM chooses its compiler and garbage collector, and connections are not logged.
 JVM_FLAGS = ["-Xmx1g", "-Xms1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 MEASURE_SECONDS_MAX = 300
 BINARY = os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
 
 
 def measure(kind, options):
-    """Writes per second, and the line that the load printed."""
+    """Returns the writes per second and the load generator's output line."""
     with Ensemble([kind] * 3, config=CONFIG, label="throughput", plain_jvm_flags=JVM_FLAGS) as ensemble:
         ensemble.start()
         servers = ",".join(f"{host}:{port}" for host, port in ensemble.addresses().values())

@@ -1,12 +1,13 @@
-"""What happens when the world misbehaves: full and failing disks, clients that send anything or vanish or do not read,
-ordinary users, containers, signals, thousands of idle sessions. Whole processes, real sockets, real file systems.
+"""Tests the server in adverse conditions: full and failing disks, clients that send garbage, disappear or do not read,
+unprivileged users, containers, signals, and thousands of idle sessions. It uses real processes, sockets and file
+systems.
 
     tests/py faults                    all cases
     tests/py faults disk_full idle     those whose names contain one of the words
     tests/py faults --list
 
-Mounting (a small ext4 on a loop device, tmpfs, ramfs) needs root; a case that cannot mount says SKIPPED and why.
-Lines that begin with FIGURE are what a reader should see. Environment: as tests/lib/servers.py.
+Mounting (a small ext4 on a loop device, tmpfs, ramfs) needs root. A case that cannot mount prints SKIPPED and the
+reason. Lines that begin with FIGURE report measurements. For environment variables, see tests/lib/servers.py.
 """
 
 import sys

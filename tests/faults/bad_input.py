@@ -1,4 +1,4 @@
-"""Clients that send anything, come in floods, or vanish: only their own connections suffer."""
+"""Clients that send garbage, flood the server or disappear must affect only their own connections."""
 
 import contextlib
 import os
@@ -35,7 +35,7 @@ CONFIG = {"jute.maxbuffer": MAX, "tickTime": 500, "maxClientCnxns": 0, "zoo.shar
 
 
 def ends_or_answers(socket, seconds_max=20.0):
-    """Whether it was answered; False if the connection was closed. Neither is a failure of the case."""
+    """Returns True if the server responded, and False if it closed the connection. Both are acceptable."""
     payload = socket.receive(seconds_max)
     assert payload is not SILENT, "neither an answer nor an end"
     return payload is not CLOSED
@@ -64,7 +64,7 @@ FIRST_BYTES = {
 
 @case
 def bad_first_bytes():
-    """What is no handshake ends its connection; half of one is dropped when its time is over."""
+    """An invalid handshake closes its connection, and an incomplete one times out."""
     with new_server(CONFIG | {"zookeeper.nio.sessionlessCnxnTimeout": 1000}) as server:
         server.start()
         bystander = Bystander(server)
@@ -72,11 +72,11 @@ def bad_first_bytes():
             socket = Socket(server.host, server.port)
             socket.send(data)
             answered = ends_or_answers(socket)
-            while answered:  # a refusal is said, then the connection ends
+            while answered:  # the server sends a rejection, then closes the connection
                 answered = ends_or_answers(socket)
             socket.close()
             assert server.alive(), f"{name} ended the server"
-        # Halves, with and without an end of their own, and silence.
+        # Incomplete handshakes, with and without a close by the client, and silent connections.
         whole = frame(connect_request())
         waiting = [Socket(server.host, server.port) for _ in range(60)]
         for number, socket in enumerate(waiting):
@@ -121,13 +121,13 @@ def bodies():
 
 
 class Talker:
-    """A client that says anything, and comes back when it was thrown out."""
+    """A client that sends arbitrary requests, and reconnects when the server closes its connection."""
 
     def __init__(self, server):
         self.server, self.client, self.ends = server, None, 0
 
     def say(self, op, body):
-        """The error of the answer, or None if the connection was closed instead."""
+        """Returns the response's error code, or None if the server closed the connection."""
         if self.client is None:
             self.client = Client(self.server)
         try:
@@ -142,7 +142,7 @@ class Talker:
 
 @case
 def bad_requests():
-    """Unknown operations, broken records, wrong paths, wrong lengths: an error or the end of that connection."""
+    """Unknown operations, malformed records, invalid paths and lengths: an error, or that connection is closed."""
     with new_server(CONFIG) as server:
         server.start()
         bystander = Bystander(server)
@@ -183,7 +183,7 @@ def bad_requests():
 
 @case
 def requests_behind_the_last():
-    """What comes behind a closeSession or an unknown operation in one go, reads and writes, harms nobody."""
+    """Reads and writes that are pipelined after a closeSession or an unknown operation do no harm."""
     with new_server(CONFIG) as server:
         server.start()
         bystander = Bystander(server)
@@ -205,7 +205,7 @@ def requests_behind_the_last():
 
 @case
 def oversized_requests():
-    """A request beyond jute.maxbuffer ends its connection only; the session lives on, and so do the others."""
+    """A request larger than jute.maxbuffer closes only its connection. Its session and all others survive."""
     with new_server(CONFIG) as server:
         server.start()
         bystander = Bystander(server)
@@ -231,7 +231,7 @@ def oversized_requests():
         waiting = []
         for _ in range(100):
             socket = Client(server).socket
-            socket.send(i32(MAX) + bytes(1000))  # announces much, sends little
+            socket.send(i32(MAX) + bytes(1000))  # announces a large frame, sends only its start
             waiting.append(socket)
         bystander.progress()
         grown = server.rss() - before
@@ -244,7 +244,7 @@ def oversized_requests():
 
 @case
 def mutated_requests():
-    """Thousands of valid requests with bytes changed, cut, doubled or added, from a seed."""
+    """Thousands of seeded mutations of valid requests, with bytes changed, removed, duplicated or added."""
     chance = random.Random(SEED)
     valid = list(bodies().items())
     with new_server(CONFIG) as server:
@@ -260,7 +260,7 @@ def mutated_requests():
                 op, body = chance.choice(valid)
                 payload = bytearray(i32(sent + 1) + i32(op) + body)
                 for _ in range(chance.choice((1, 1, 2, 5))):
-                    # The operation itself stays mostly as it is, so that the record is looked at.
+                    # Usually keep the opcode, so that the server decodes the record.
                     at = chance.randrange(min(8, len(payload)) if chance.random() < 0.95 else 0, len(payload) + 1)
                     kind = chance.randrange(5)
                     if kind == 0 and at < len(payload):
@@ -275,7 +275,7 @@ def mutated_requests():
                         payload[at:at + 4] = struct.pack(">i", chance.choice((-1, -2, 0, 1 << 16, 1 << 30, (1 << 31) - 1)))
                 batch.append(frame(bytes(payload)))
                 sent += 1
-            # A last request with an answer of its own tells that all before it were dealt with.
+            # The response to this last request shows that the server has processed all earlier ones.
             batch.append(frame(request(999_999_999, Op.EXISTS, path_watch("/", False))))
             client.socket.send(b"".join(batch))
             answered = set()
@@ -297,14 +297,14 @@ def mutated_requests():
         bystander.done()
         server.check_healthy()
         server.kill()
-        server.start()  # whatever was taken can be read back
+        server.start()  # all accepted writes must be recoverable
         server.check_healthy()
         print(f"FIGURE bad input: {sent} mutated requests (seed {SEED}): {answers} answers, {ends} connections closed, no panic, "
               f"the bystander's slowest round {bystander.slowest * 1000:.0f} ms")
 
 
 def sessions_of_flood(server, count):
-    """Tries to open this many sessions at once: those that were let in."""
+    """Tries to open this many sessions at once. Returns those that the server accepted."""
     sockets = [Socket(server.host, server.port) for _ in range(count)]
     for socket in sockets:
         socket.send(frame(connect_request(timeout=SESSION_MS)))
@@ -319,7 +319,7 @@ def sessions_of_flood(server, count):
 
 @case
 def floods_of_connections():
-    """Beyond maxClientCnxns and maxCnxns connections are closed at once; who is inside is not disturbed."""
+    """Connections beyond maxClientCnxns and maxCnxns are closed at once. Existing clients are unaffected."""
     for key in ("maxClientCnxns", "maxCnxns"):
         with new_server({"maxClientCnxns": 0} | {key: 20}) as server:
             server.start()
@@ -337,7 +337,8 @@ def floods_of_connections():
 
 @case
 def no_files_left():
-    """More clients than the server may open files: some are turned away, so that the log can go on, and get in when others left."""
+    """Near the open file limit, new clients are rejected so that the log keeps working. They connect when others
+    leave."""
     config = {"maxClientCnxns": 0, "snapCount": 100, "preAllocSize": 64}
     with new_server(config, launch=["--limit", "NOFILE", "200", "200"]) as server:
         server.start()
@@ -346,7 +347,7 @@ def no_files_left():
         assert writer.create("/w") == 0
 
         def files():
-            """The newest files of log and snapshots."""
+            """Returns the newest log and snapshot files."""
             names = os.listdir(f"{server.data_folder}/zoo-1")
             return [max((name for name in names if name.startswith(kind)), default="") for kind in ("log.", "snapshot.")]
 
@@ -367,7 +368,7 @@ def no_files_left():
 
 
 def sockets(server):
-    """How many sockets the server has open. (Of files it may have more when the log has gone on.)"""
+    """Returns the number of the server's open sockets. Other files are not counted, because the log may add some."""
     folder, count = f"/proc/{server.pid}/fd", 0
     for number in os.listdir(folder):
         with contextlib.suppress(OSError):
@@ -377,7 +378,8 @@ def sockets(server):
 
 @case
 def vanishing_clients():
-    """Clients that go without a word, in the middle of requests and frames: their ephemerals go with their sessions."""
+    """Clients disappear in the middle of requests and frames. Their ephemerals are deleted when their sessions
+    expire."""
     chance = random.Random(SEED)
     with new_server(CONFIG) as server:
         server.start()

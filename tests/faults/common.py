@@ -1,4 +1,4 @@
-"""What the cases share: the list of cases, bounded waits, sessions, servers started under other circumstances."""
+"""Helpers for the cases: the case registry, bounded waits, sessions, and servers in restricted environments."""
 
 import contextlib
 import functools
@@ -31,7 +31,7 @@ from tests.lib.servers import Server
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SYSTEM_ERROR, NO_NODE, NODE_EXISTS = -1, -101, -110
-WAIT_SECONDS_MAX = 40.0     # the machine may be busy; what never comes fails the case all the same
+WAIT_SECONDS_MAX = 40.0     # generous, because the machine may be busy
 SESSION_MS = 40_000
 LAUNCHER = os.path.join(HERE, "launch.py")
 
@@ -43,13 +43,13 @@ class Skip(Exception):
 
 
 def case(function):
-    """Lists a function without arguments as a case; its first line of text says what it shows."""
+    """Registers a function without arguments as a case. The first line of its docstring describes the case."""
     CASES.append((function.__name__, function))
     return function
 
 
 def wait_for(what, condition, seconds_max=WAIT_SECONDS_MAX, every=0.02):
-    """Waits until `condition()` is true and returns what it gave."""
+    """Waits until `condition()` returns a true value, and returns that value."""
     deadline = time.monotonic() + seconds_max
     while True:
         value = condition()
@@ -60,11 +60,11 @@ def wait_for(what, condition, seconds_max=WAIT_SECONDS_MAX, every=0.02):
 
 
 class Gone(Exception):
-    """The server closed the connection, or answered nothing in time."""
+    """The server closed the connection, or the response timed out."""
 
 
 class Client:
-    """A session: requests one at a time, or pushed and taken later."""
+    """A session that sends requests one at a time, or pipelines them with `push` and `take`."""
 
     def __init__(self, server, timeout=SESSION_MS, session=0, password=bytes(16), receive_buffer=None, tls=None):
         """`tls`: the client's `ssl.SSLContext`, for the server's `secure_port`."""
@@ -90,11 +90,11 @@ class Client:
         return frame(request(self.xid, op, body))
 
     def push(self, op, body=b""):
-        """Sends without waiting; False if the server has gone."""
+        """Sends a request without waiting. Returns False if the connection is closed."""
         return self.socket.send(self.encode(op, body))
 
     def take(self, seconds_max=WAIT_SECONDS_MAX):
-        """The next answer: (zxid, err, reader). Events are put aside."""
+        """Returns the next response as (zxid, err, reader). Watch events are stored separately."""
         while True:
             payload = self.socket.receive(seconds_max)
             if payload in (CLOSED, SILENT):
@@ -112,7 +112,7 @@ class Client:
         return self.take()
 
     def create(self, path, data=b"", flags=0):
-        """The error."""
+        """Returns the error code."""
         return self.ask(Op.CREATE, create_body(path, data, OPEN, flags))[1]
 
     def set(self, path, data):
@@ -122,7 +122,7 @@ class Client:
         return self.ask(Op.DELETE, path_version(path, -1))[1]
 
     def get(self, path):
-        """The data, or the error as a number."""
+        """Returns the data, or the error code."""
         _, err, reader = self.ask(Op.GET_DATA, path_watch(path, False))
         return reader.buffer() if err == 0 else err
 
@@ -134,7 +134,7 @@ class Client:
         return self.take()[1]
 
     def end(self):
-        """Closes the session in order."""
+        """Closes the session."""
         with contextlib.suppress(Gone):
             self.ask(Op.CLOSE_SESSION)
         self.socket.close()
@@ -147,7 +147,7 @@ class Client:
 
 
 class Bystander:
-    """Another client that writes and reads all the time. `done()` fails the case if anything went wrong for it."""
+    """Another client, which writes and reads continuously. `done()` fails the case if this client saw any error."""
 
     def __init__(self, server, path="/bystander"):
         self.client = Client(server)
@@ -169,12 +169,12 @@ class Bystander:
                     raise Gone(f"{seen} was read behind the write of {value}")
                 self.slowest = max(self.slowest, time.monotonic() - begin)
                 self.rounds += 1
-                self.stop.wait(0.01)  # leaves some of a small machine to the others
+                self.stop.wait(0.01)  # leaves CPU time for the others on a small machine
         except (Gone, OSError) as problem:
             self.problem = repr(problem)
 
     def progress(self, rounds=3):
-        """Waits until it has got on."""
+        """Waits until this client has made progress."""
         goal = self.rounds + rounds
         wait_for("the bystander gets on", lambda: self.problem or self.rounds >= goal)
         assert self.problem is None, f"the bystander was disturbed: {self.problem}"
@@ -188,7 +188,7 @@ class Bystander:
 
 
 class ServerUnder(Server):
-    """Our server, started through `launch.py` with these arguments and with more environment."""
+    """Our server, started through `launch.py` with these arguments and extra environment variables."""
 
     def __init__(self, config=None, *, launch=(), environment=None, binary=None, **more):
         super().__init__("zoo", config, **more)
@@ -208,7 +208,7 @@ class ServerUnder(Server):
         return self.log_tail(1 << 24)
 
     def fails_to_start(self):
-        """Starts it where it must not serve: its exit code and what it said."""
+        """Starts the server and expects it to fail. Returns its exit code and output."""
         before = os.path.getsize(self.log_file) if os.path.exists(self.log_file) else 0
         self.spawn()
         code = self.wait_ended()
@@ -217,7 +217,7 @@ class ServerUnder(Server):
             return code, file.read().decode(errors="replace")
 
     def wait_ended(self, seconds_max=WAIT_SECONDS_MAX):
-        """Waits until the process has ended by itself; its exit code."""
+        """Waits until the process exits on its own, and returns its exit code."""
         process = self.process
         try:
             code = process.wait(seconds_max)
@@ -227,7 +227,7 @@ class ServerUnder(Server):
         return code
 
     def check_healthy(self):
-        """It lives, it answers, and nothing in it has panicked."""
+        """Checks that the server runs, responds and has not panicked."""
         assert self.alive(), f"the server has ended with {self.process.returncode}:\n{self.log_tail()}"
         with Client(self) as client:
             path = f"/healthy-{client.session:x}"
@@ -238,7 +238,7 @@ class ServerUnder(Server):
         assert "panicked" not in self.log(), f"a panic in the log:\n{self.log_tail()}"
 
     def status(self, key):
-        """A number of /proc/PID/status, as VmRSS, in MB."""
+        """Returns a value from /proc/PID/status, such as VmRSS, in MB."""
         with open(f"/proc/{self.pid}/status") as file:
             line = next(line for line in file if line.startswith(f"{key}:"))
         return int(line.split()[1]) / 1024
@@ -247,7 +247,7 @@ class ServerUnder(Server):
         return self.status("VmRSS")
 
     def connections(self):
-        """How many connections it has, this one not counted."""
+        """Returns the number of the server's connections, without the one that asks."""
         answer = servers.four_letters(self.host, self.port, b"mntr").decode()
         line = next(line for line in answer.splitlines() if line.startswith("zk_num_alive_connections"))
         return int(line.split()[1]) - 1
@@ -278,7 +278,7 @@ def mounted(kind, megabytes=160):
             image = os.path.join(folder, "image")
             with open(image, "wb") as file:
                 file.truncate(megabytes << 20)
-            # No blocks kept back for root: full is full for everybody.
+            # Reserve no blocks for root, so that the disk is full for every user.
             make = {"ext4": ["mkfs.ext4", "-q", "-F", "-m", "0"], "btrfs": ["mkfs.btrfs", "-q", "-f", "--mixed"]}
             commands = [[*make[kind], image], ["mount", "-o", "loop", image, point]]
         else:
@@ -298,7 +298,7 @@ def mounted(kind, megabytes=160):
 
 
 def unmount(point):
-    """Now, or, if something still holds it, as soon as that is gone."""
+    """Unmounts now, or as soon as the file system is no longer in use."""
     for arguments in ([], [], ["-l"]):
         if subprocess.run(["umount", *arguments, point], capture_output=True, timeout=60).returncode == 0:
             return
@@ -306,7 +306,7 @@ def unmount(point):
 
 
 def on(server_class=ServerUnder):
-    """A server class whose end is sure: `with on()(...) as server`, without starting it."""
+    """Guarantees that a server is stopped, without starting it: `with on()(...) as server`."""
     @functools.wraps(server_class)
     @contextlib.contextmanager
     def make(*arguments, **more):

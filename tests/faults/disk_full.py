@@ -1,4 +1,4 @@
-"""The disk is full: writes are refused, reads go on, sessions come and go, nothing acknowledged is lost."""
+"""On a full disk, writes are rejected, reads and sessions keep working, and no acknowledged write is lost."""
 
 import contextlib
 import os
@@ -6,12 +6,12 @@ import os
 from tests.faults.common import NODE_EXISTS, SESSION_MS, SYSTEM_ERROR, Client, Gone, case, mounted, new_server, wait_for
 
 VALUE_LEN = 64 << 10
-# The smallest segment that the server takes: it fills soon.
+# The smallest segment size that the server accepts, so that it fills quickly.
 SMALL_SEGMENTS = {"preAllocSize": 16 << 10, "tickTime": 200, "maxSessionTimeout": SESSION_MS}
 
 
 def fill(folder, is_exact=True):
-    """Takes all the room there is, to the last block. btrfs says that some is free when there is none (`is_exact`)."""
+    """Fills the disk to the last block. btrfs reports free space even when it is full (`is_exact`)."""
     with open(os.path.join(folder, "ballast"), "ab") as file:
         for step in (1 << 20, 4096):
             with contextlib.suppress(OSError):
@@ -33,7 +33,7 @@ class Promises:
         self.number = 0
 
     def write(self, client, size=VALUE_LEN):
-        """One create; its error."""
+        """Sends one create and returns its error code."""
         self.number += 1
         path, value = f"/n{self.number}", b"%d-" % self.number + os.urandom(size)
         err = client.create(path, value)
@@ -51,7 +51,7 @@ class Promises:
         raise AssertionError(f"{count_max} writes of {size} bytes found room on a full disk")
 
     def check(self, server):
-        """All of it is there, and nothing that was refused."""
+        """Checks that every acknowledged write exists, and no rejected one."""
         with Client(server) as client:
             for path, value in self.values.items():
                 if value is None:
@@ -67,7 +67,7 @@ def writes_resume(promises, client):
 
 @case
 def disk_full_while_writing():
-    """Writes are refused with SYSTEMERROR, reads and new sessions go on, writes resume; kill -9 loses nothing."""
+    """Writes fail with SYSTEMERROR, reads and new sessions work, writes resume, and kill -9 loses nothing."""
     promises = Promises()
     with mounted("ext4") as disk, new_server(SMALL_SEGMENTS | {"dataDir": f"{disk}/data"}) as server:
         server.start()
@@ -76,10 +76,10 @@ def disk_full_while_writing():
             assert promises.write(writer) == 0
         fill(disk)
         promises.write_until_refused(writer)
-        # What is left of the log takes smaller ones still.
+        # Smaller writes still fit into the rest of the log.
         promises.write_until_refused(writer, 10)
         refused_after = len(promises.values)
-        # Still refused, still the same connection, and everything else goes on.
+        # Writes are still rejected, the connection stays open, and everything else works.
         for _ in range(5):
             assert promises.write(writer, 10) == SYSTEM_ERROR
         assert writer.set("/n1", b"other") == SYSTEM_ERROR
@@ -142,7 +142,7 @@ def disk_full_on_btrfs():
 
 @case
 def disk_full_restart():
-    """Killed and started again on a full disk, it serves all it promised; ended in order too; then there is room."""
+    """After a kill or a clean shutdown on a full disk, the server serves all acknowledged data; then space is freed."""
     promises = Promises()
     with mounted("ext4") as disk, new_server(SMALL_SEGMENTS | {"dataDir": f"{disk}/data"}) as server:
         server.start()
@@ -175,7 +175,7 @@ def disk_full_restart():
 
 @case
 def disk_full_empty_folder():
-    """A first start with no room for a log: a clear word, or a server that refuses writes; and none of it sticks."""
+    """A first start without space for a log fails clearly or rejects writes, and causes no lasting damage."""
     with mounted("ext4", 32) as disk, new_server(SMALL_SEGMENTS | {"dataDir": f"{disk}/data"}) as server:
         fill(disk)
         ballast = os.path.join(disk, "ballast")
@@ -213,18 +213,18 @@ def session_or_none(server):
 
 @case
 def disk_full_at_snapshot():
-    """A snapshot finds no room: it is given up and leaves nothing behind, the log goes on, the next one succeeds."""
+    """A snapshot that runs out of space is abandoned and removed. The log continues, and the next snapshot succeeds."""
     promises = Promises()
     config = SMALL_SEGMENTS | {"snapCount": 200}
     with mounted("ext4") as disk, new_server(config | {"dataDir": f"{disk}/data"}) as server:
         server.start()
         writer = Client(server)
-        # A tree too big for what will be left, made without reaching a snapshot.
+        # Build a tree that is larger than the space that will remain, without triggering a snapshot.
         for _ in range(60):
             assert promises.write(writer, 256 << 10) == 0
         fill(disk)
         take = os.path.join(disk, "ballast")
-        # Room for a part of a snapshot, not for another segment.
+        # Leave space for part of a snapshot, but not for another segment.
         os.truncate(take, os.path.getsize(take) - (3 << 20))
 
         def given_up():
@@ -263,7 +263,7 @@ def free_space(folder):
 
 @case
 def small_disks():
-    """With default settings and little room: clients connect and write, and the disk is not called full before it is."""
+    """With default settings on a small disk, clients can connect and write, and the disk is not reported full early."""
     for megabytes in (8, 30, 90):
         promises = Promises()
         with mounted("ext4", 160) as disk, new_server({"dataDir": f"{disk}/data", "tickTime": 200}) as server:
@@ -271,12 +271,12 @@ def small_disks():
                 os.posix_fallocate(file.fileno(), 0, free_space(disk) - (megabytes << 20))
             server.start()
             writer = Client(server)
-            # A third of it at least can be used.
+            # At least a third of the disk must be usable.
             for _ in range(megabytes * 16 // 3 if megabytes > 8 else 0):
                 assert promises.write(writer) == 0, f"refused with {megabytes} MB:\n{server.log_tail()}"
             assert "the disk is full" not in server.log() or megabytes == 8, server.log_tail()
             if megabytes > 30:
-                # To fill it takes long, and is like the one before.
+                # Filling this disk is slow, and would only repeat the previous check.
                 promises.check(server)
                 continue
             promises.write_until_refused(writer)
@@ -288,7 +288,7 @@ def small_disks():
             os.remove(f"{disk}/other")
             writer = Client(server)
             writes_resume(promises, writer)
-            # What is left of the log may end before the server has looked for room again.
+            # The log may fill up before the server checks the free space again.
             for _ in range(100):
                 writes_resume(promises, writer)
             server.kill()

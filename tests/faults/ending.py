@@ -1,4 +1,4 @@
-"""Told to end under load: soon, in order, and nothing acknowledged is lost."""
+"""Shutdown under load is quick and clean, and loses no acknowledged write."""
 
 import os
 import random
@@ -13,11 +13,11 @@ SEED = int(os.environ.get("ZOO_FAULTS_SEED", "1"))
 ROUNDS = 6
 WRITERS = 4
 WINDOW = 32
-SECONDS_MAX = 5.0       # asserted; the aim is one second on a machine that has nothing else to do
+SECONDS_MAX = 5.0       # the asserted limit; the goal is one second on an idle machine
 
 
 class Writer:
-    """Creates znodes, pipelined, on a thread of its own, until the server is gone."""
+    """Pipelines creates on its own thread until the server stops."""
 
     def __init__(self, server, name):
         self.client, self.name = Client(server), name
@@ -43,7 +43,7 @@ class Writer:
             self.client.socket.close()
 
     def check(self, server):
-        """What was acknowledged is there; what was on its way may be, up to some point and no further."""
+        """Checks that all acknowledged writes exist, followed by at most a prefix of those in flight."""
         self.thread.join(30)
         assert not self.thread.is_alive() and self.problem is None, self.problem
         with Client(server) as client:
@@ -61,16 +61,16 @@ class Writer:
 
 
 def ends_under_load(sign):
-    """The seconds that each end took."""
+    """Returns the duration of each shutdown in seconds."""
     chance = random.Random(SEED)
     seconds, written = [], 0
-    # Snapshots are under way at some of the ends.
+    # Some shutdowns happen during a snapshot.
     with new_server({"snapCount": 500, "preAllocSize": 16 << 10, "tickTime": 500}) as server:
         server.start()
         session = Client(server, timeout=10_000)
         for number in range(ROUNDS):
             writers = [Writer(server, f"r{number}w{writer}") for writer in range(WRITERS)]
-            # One that asks and does not listen must not hold the end up.
+            # A client that does not read its responses must not delay the shutdown.
             deaf = Client(server, receive_buffer=64 << 10)
             for _ in range(2000):
                 deaf.socket.send(frame(request(1, Op.GET_CHILDREN, path_watch("/", False))))
@@ -101,7 +101,7 @@ def ends_under_load(sign):
 
 @case
 def sigterm_under_load():
-    """SIGTERM under load, with snapshots under way and a client that does not read: soon, code 0, nothing lost."""
+    """SIGTERM under load, during snapshots and with a client that does not read: quick exit, code 0, nothing lost."""
     seconds, written = ends_under_load(signal.SIGTERM)
     print(f"FIGURE SIGTERM under load: median {statistics.median(seconds) * 1000:.0f} ms, slowest {max(seconds) * 1000:.0f} ms of "
           f"{len(seconds)}; {written} acknowledged writes, 0 lost")
@@ -117,7 +117,7 @@ def sigint_under_load():
 
 @case
 def sigterm_when_idle():
-    """SIGTERM with idle sessions and connections that never became one: at once."""
+    """SIGTERM with idle sessions and connections without a session: immediate exit."""
     with new_server({"maxClientCnxns": 0}) as server:
         server.start()
         clients = [Client(server) for _ in range(50)]

@@ -1,4 +1,4 @@
-"""A write or a sync fails: the server says so and ends; what it acknowledged is there at the next start."""
+"""When a write or sync fails, the server logs the error and exits. Acknowledged writes are recovered on restart."""
 
 import os
 import signal
@@ -7,15 +7,15 @@ from tests.faults import common
 from tests.faults.common import OPEN, SYSTEM_ERROR, Client, Gone, Op, case, create_body, new_server, say_no_panic, wait_for
 from tests.lib.frames import SILENT
 
-WINDOW = 32          # requests on their way at one time
+WINDOW = 32          # requests in flight
 REQUESTS_MAX = 20_000
-# Which operation of the disk fails. The first few belong to the start and the first segment, later ones to the load: its
-# appends, zeros written ahead, markers, snapshots.
+# The number of the disk operation that fails. The first few belong to startup and the first segment. Later ones belong
+# to the load: appends, zero-filling, markers and snapshots.
 FAULTS = ("write:1", "sync:1", "sync:2", "write:3", "sync:5", "write:20", "sync:40", "write:150", "sync:120", "panic:80")
 
 
 def load(server):
-    """Creates znodes, pipelined, until the server is gone: (acknowledged, refused)."""
+    """Pipelines creates until the server exits. Returns (acknowledged, rejected)."""
     acknowledged, refused = [], []
     try:
         client = Client(server)
@@ -38,7 +38,7 @@ def load(server):
 
 
 def fails_and_recovers(fault):
-    """(acknowledged, found again, what the server said)."""
+    """Returns (acknowledged, recovered, the server's output)."""
     config = {"preAllocSize": 16 << 10, "snapCount": 400}
     with new_server(config, environment={"ZOO_FAULT": fault}) as server:
         server.spawn()
@@ -61,7 +61,7 @@ def fails_and_recovers(fault):
             for number in acknowledged:
                 value = client.get(f"/n{number}")
                 assert value == b"%d" % number * 100, f"{fault}: /n{number} was acknowledged; now: {value}"
-            # What was on its way may be there, as far as some point and no further.
+            # A prefix of the requests in flight may have taken effect.
             found = len(acknowledged)
             while client.exists(f"/n{found}"):
                 found += 1
@@ -74,7 +74,7 @@ def fails_and_recovers(fault):
 
 @case
 def failed_writes_and_syncs():
-    """An injected EIO ends the server with a message and a code; the next start has everything acknowledged."""
+    """An injected EIO stops the server with a message and an exit code. A restart recovers all acknowledged writes."""
     results = []
     for fault in FAULTS:
         acknowledged, found = fails_and_recovers(fault)
@@ -86,7 +86,7 @@ def failed_writes_and_syncs():
 
 @case
 def failed_disk_fails_again():
-    """A disk that still fails at the next start is said to at once; a third start without the fault serves."""
+    """A disk that fails again on restart is reported at once. A third start without the fault succeeds."""
     with new_server({"preAllocSize": 16 << 10}, environment={"ZOO_FAULT": "sync:30"}) as server:
         server.start()
         acknowledged, _ = load(server)
@@ -103,7 +103,7 @@ def failed_disk_fails_again():
 
 @case
 def fault_variable_is_checked():
-    """A ZOO_FAULT that means nothing is refused, not ignored."""
+    """An invalid ZOO_FAULT is rejected, not ignored."""
     with new_server(environment={"ZOO_FAULT": "write"}) as server:
         code, said = server.fails_to_start()
         assert code == 2 and "ZOO_FAULT" in said, (code, said)
@@ -111,7 +111,7 @@ def fault_variable_is_checked():
 
 @case
 def reserved_blocks_have_no_room():
-    """As on a copy-on-write file system: a write into a reserved segment finds no room. Writes wait or are refused, reads go on."""
+    """A write to a preallocated segment finds no space, as with copy-on-write. Writes wait or fail, reads continue."""
     with new_server({"preAllocSize": 16 << 10}, environment={"ZOO_FAULT": "full:300"}) as server:
         server.start()
         reader, late, writer, acknowledged = Client(server), Client(server), Client(server), 0
@@ -125,7 +125,7 @@ def reserved_blocks_have_no_room():
                 assert err == SYSTEM_ERROR, f"a write was answered with {err}"
                 break
             acknowledged += 1
-        # Here nothing that the server gives up makes room, so the answer waits behind the write that found none.
+        # The server cannot free any space here, so this response waits for the blocked write.
         late.push(Op.CREATE, create_body("/refused", b"x", OPEN, 0))
         try:
             assert late.take(2)[1] == SYSTEM_ERROR, "the disk is full"

@@ -25,9 +25,9 @@ from tests.lib.frames import Reader
 SESSIONS = 5000
 WINDOW_SECONDS = 10.0
 GROWTH_MB_MAX = 100
-PAUSE_SECONDS = 5.0     # longer than the sessions below may be silent, and their connections after them
-CPU_MAX = 0.02          # of one core: the aim
-# What is asserted: the machine runs other things, which makes everything cost more. Pings are work, not idleness.
+PAUSE_SECONDS = 5.0     # longer than the timeouts of the sessions below and of their connections
+CPU_MAX = 0.02          # the goal, as a share of one core
+# The asserted limits are higher, because other processes on the machine raise all costs. Pings also cost real work.
 CPU_SILENT_MAX, CPU_PINGING_MAX = 0.06, 0.15
 
 
@@ -38,7 +38,7 @@ def cpu_seconds(pid):
 
 
 def open_sessions(server, count):
-    """Sockets with a session each."""
+    """Opens sockets with one session each."""
     sockets = []
     for start in range(0, count, 250):
         some = [Socket(server.host, server.port, timeout=WAIT_SECONDS_MAX) for _ in range(min(250, count - start))]
@@ -56,7 +56,7 @@ def open_sessions(server, count):
 
 @case
 def idle_sessions():
-    """5,000 connected sessions: less than 100 MB, and next to no CPU, silent or pinging as clients do."""
+    """5,000 connected sessions, silent or pinging, use less than 100 MB and almost no CPU."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < SESSIONS + 500:
         raise Skip(f"only {hard} files may be open, {SESSIONS + 500} are needed")
@@ -69,11 +69,11 @@ def idle_sessions():
         sockets = open_sessions(server, SESSIONS)
         opened = time.monotonic() - begin
         assert server.connections() == SESSIONS
-        # Silent. The window is short enough for nobody to expire.
+        # Silent sessions. The window is short enough that none expires.
         start, cpu = time.monotonic(), cpu_seconds(server.pid)
         time.sleep(WINDOW_SECONDS)  # the window that is measured
         silent = (cpu_seconds(server.pid) - cpu) / (time.monotonic() - start)
-        # Pinging, each once in a third of its timeout, evenly: what clients' libraries do.
+        # Each session pings once per third of its timeout, as client libraries do. The pings are spread evenly.
         ping = frame(request(-2, Op.PING))
         start, cpu, pinged = time.monotonic(), cpu_seconds(server.pid), 0
         while (passed := time.monotonic() - start) < WINDOW_SECONDS:
@@ -101,7 +101,7 @@ def idle_sessions():
 
 @case
 def a_server_that_stood_still():
-    """The process is stopped for longer than its clients may be silent: who has pinged meanwhile keeps session and connection."""
+    """The server is paused for longer than the session timeout. Clients that pinged keep session and connection."""
     with new_server({"tickTime": 500, "nio.sessionlessCnxnTimeout": 1000}) as server:
         server.start()
         clients = [Client(server, timeout=2000) for _ in range(50)]

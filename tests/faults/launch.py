@@ -1,9 +1,9 @@
-"""Becomes another program under other circumstances: `launch.py [option...] -- program argument...`
+"""Executes a program in a restricted environment: `launch.py [option...] -- program argument...`
 
-    --user N                 as this user and group, with no others
+    --user N                 as this user and group, without supplementary groups
     --limit NAME SOFT HARD   a limit, as `--limit NOFILE 1024 4096`
     --group FOLDER           in this control group
-    --refuse CALL ERROR      a system call fails: `--refuse io_uring_setup EPERM`, as containers' profiles have it
+    --refuse CALL ERROR      make a system call fail, as containers do: `--refuse io_uring_setup EPERM`
 """
 
 import ctypes
@@ -71,7 +71,7 @@ def main():
         os.setgroups([])
         os.setgid(user)
         os.setuid(user)
-        # The kernel forgets this with the old user.
+        # The kernel clears this setting when the user changes.
         prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if refused:
         refuse(refused)

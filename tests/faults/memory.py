@@ -1,4 +1,4 @@
-"""The process may use little memory: writes that add data are refused before it is used up, everything else goes on."""
+"""Under a memory limit, writes that add data are rejected before memory runs out. Everything else keeps working."""
 
 import contextlib
 import os
@@ -13,7 +13,7 @@ CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 <
 
 @contextlib.contextmanager
 def group(limit):
-    """A control group with this limit, and one within it that has none: processes are put into the inner one."""
+    """Creates a control group with this limit, and an unlimited child group for the processes."""
     if os.path.isdir("/sys/fs/cgroup/memory"):
         root, name = "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
     elif os.path.exists("/sys/fs/cgroup/cgroup.controllers"):
@@ -38,7 +38,7 @@ def group(limit):
 
 
 def fill_memory(server, client):
-    """Creates until that is refused; how many znodes there are."""
+    """Creates znodes until the server rejects one. Returns their number."""
     for number in range(3000):
         err = client.create(f"/n{number}", bytes(500_000))
         if err != 0:
@@ -66,7 +66,7 @@ def refuses_and_resumes(server):
 
 @case
 def memory_of_a_control_group():
-    """The limit of an outer control group: creates are refused near it, deletes go on, creates resume."""
+    """Near the limit of a parent control group, creates are rejected and deletes work. Then creates resume."""
     with group(GIB) as folder, new_server(CONFIG, launch=["--group", folder]) as server:
         server.start()
         count = refuses_and_resumes(server)
@@ -75,7 +75,7 @@ def memory_of_a_control_group():
 
 @case
 def address_space():
-    """`ulimit -v`: the same, and a clear word where it is too low to start."""
+    """The same with `ulimit -v`, and a clear error if the limit is too low to start."""
     with new_server(CONFIG, launch=["--limit", "AS", str(GIB), str(GIB)]) as server:
         server.start()
         refuses_and_resumes(server)
@@ -121,7 +121,7 @@ def requests_that_never_end():
 
 @case
 def answers_that_nobody_takes():
-    """1 GiB, and 40 clients that list 100,000 children and do not read: the server lives, others are served."""
+    """1 GiB, and 40 clients that list 100,000 children and do not read: the server survives and serves others."""
     with group(GIB) as folder, new_server(CONFIG, launch=["--group", folder]) as server:
         server.start()
         with Client(server) as writer:

@@ -1,4 +1,4 @@
-"""Clients that ask for much and take little: what they may hold of the server's memory is bounded, nobody else notices."""
+"""Clients that request much and read little can use only bounded memory, and do not affect other clients."""
 
 import contextlib
 import os
@@ -15,15 +15,15 @@ from tests.lib.servers import free_port
 
 BIG = 1_000_000             # near the default jute.maxbuffer
 CONFIG = {"tickTime": 500, "maxSessionTimeout": 40_000}
-SMALL_BUFFER = 64 << 10     # the kernel holds little for a client with it
-# What one client that does not read may cost: the requests and answers that are kept for it (a few MiB), what the allocator
-# does not give back, and the shard's share of everything else.
+SMALL_BUFFER = 64 << 10     # limits how much the kernel buffers for a client
+# The memory that one client that does not read may cost. It covers the buffered requests and responses (a few MiB),
+# memory that the allocator retains, and the shard's overhead.
 GROWTH_MB_MAX = 64
-EVENTS_MB_MAX = 256         # `OUT_MAX_BYTES`: where a client that does not take its events is closed
+EVENTS_MB_MAX = 256         # `OUT_MAX_BYTES`: the limit for a client's unread events
 
 
 class Pusher:
-    """Sends all it is given, on a thread of its own, as far as the server takes it."""
+    """Sends all its data on its own thread, as fast as the server reads it."""
 
     def __init__(self, client, data):
         self.client, self.taken, self.length = client, 0, len(data)
@@ -40,7 +40,7 @@ class Pusher:
             pass  # closed, by the server or by `end`
 
     def stalled(self):
-        """Whether the server takes nothing more at present."""
+        """Returns whether the server has stopped reading."""
         before = self.taken
         self.thread.join(0.5)
         return self.taken == before and self.thread.is_alive()
@@ -62,13 +62,13 @@ def is_gone(server, client):
 
 
 def growth(server, before):
-    """Most memory it has had since, in MB."""
+    """Returns the growth of the server's peak memory, in MB."""
     return server.status("VmHWM") - before
 
 
 @case
 def slow_reader():
-    """600,000 reads of 1 MB that nobody takes: not read from, little memory, closed when the session's time is over."""
+    """600,000 unread reads of 1 MB: the server stops reading, uses little memory, and closes at session expiry."""
     with new_server(CONFIG) as server:
         server.start()
         bystander = Bystander(server)
@@ -82,7 +82,7 @@ def slow_reader():
         bystander.progress(20)
         grown = growth(server, before)
         assert grown < GROWTH_MB_MAX, f"a client that does not read costs {grown:.0f} MB"
-        # The pings behind its requests are not heard, so its session ends, and its connection with it.
+        # The server does not read the pings after the requests. So the session expires, which closes the connection.
         wait_for("its connection is closed", lambda: not pusher.thread.is_alive())
         wait_for("its session is over", lambda: is_gone(server, client))
         pusher.end()
@@ -95,7 +95,7 @@ def slow_reader():
 
 @case
 def slow_reader_behind_a_write():
-    """The same with a write before the reads, so that they wait and become answerable all at once."""
+    """The same with a write before the reads, so that they wait and then become ready all at once."""
     with new_server(CONFIG) as server:
         server.start()
         bystander = Bystander(server)
@@ -110,7 +110,7 @@ def slow_reader_behind_a_write():
         bystander.progress(20)
         grown = growth(server, before)
         assert pusher.thread.is_alive(), f"it was closed while its session lives; it cost {grown:.0f} MB"
-        # Taking the answers at last makes everything go on, in order.
+        # Once the client reads its responses, processing resumes in order.
         for number in range(3000):
             _, err, reader = client.take()
             expected = -101 if number % 2001 == 0 else 0
@@ -120,14 +120,14 @@ def slow_reader_behind_a_write():
         pusher.end()
         bystander.done()
         server.check_healthy()
-        # 64 reads of 1 MB may wait (`WAITING_READS_MAX`); their answers' buffer doubles as it grows.
+        # 64 reads of 1 MB may wait (`WAITING_READS_MAX`), and the response buffer doubles when it grows.
         assert grown < 4 * GROWTH_MB_MAX, f"a client that does not read costs {grown:.0f} MB"
         print(f"FIGURE slow reader, 2,000 x 1 MB reads behind a write: {grown:.0f} MB at most")
 
 
 @case
 def many_big_writes():
-    """Big writes pipelined faster than the disk takes them, and large requests that wait behind them."""
+    """Large writes are pipelined faster than the disk can store them, and large requests queue up after them."""
     with new_server(CONFIG | {"snapCount": 1_000_000}) as server:
         server.start()
         bystander = Bystander(server)
@@ -135,7 +135,7 @@ def many_big_writes():
             assert other.create("/big", bytes(BIG)) == 0
         before = server.status("VmHWM")
         client = Client(server)
-        # A read with a long path waits behind the write with all its bytes.
+        # A read with a long path keeps all its bytes in memory while it waits for the write.
         write = frame(request(1, Op.SET_DATA, set_data_body("/big", b"x" * BIG, -1)))
         read = frame(request(1, Op.EXISTS, path_watch("/" + "y" * BIG, False)))
         count = 400
@@ -153,7 +153,7 @@ def many_big_writes():
 
 @case
 def watcher_that_does_not_read():
-    """Events that nobody takes: kept up to a bound; closed when the session's time is over, pings or not; the writer goes on."""
+    """Unread events are buffered up to a limit. The connection times out despite pings, and the writer continues."""
     with new_server(CONFIG) as server:
         server.start()
         long_path = "/" + "w" * 200_000
@@ -186,7 +186,7 @@ def watcher_that_does_not_read():
 
 @contextlib.contextmanager
 def doors():
-    """Ways into a server: (name, what makes a client that comes in there, the process that serves it)."""
+    """Lists the ways to connect to a server: (name, client factory, the process that serves the client)."""
     stores = os.path.join(ROOT, "tests", "stores")
     tls = ssl.create_default_context(cafile=os.path.join(stores, "ca.pem"))
     secure_port = free_port()
@@ -214,7 +214,7 @@ def doors():
 
 @case
 def slow_reader_that_pings():
-    """A client that takes no answers for three session timeouts, and pings on time, keeps its session."""
+    """A client that pings on time keeps its session, although it reads nothing for three session timeouts."""
     timeout, asked = 2000, 14
     with doors() as ways:
         for name, connect in ways:
@@ -242,7 +242,7 @@ def slow_reader_that_pings():
 
 @case
 def everything_before_an_answer():
-    """A client sends 60,000 requests before it takes the first answer; no side waits for the other."""
+    """A client sends 60,000 requests before it reads the first response, and there is no deadlock."""
     rounds = 20_000
     with doors() as ways:
         for name, connect in ways:

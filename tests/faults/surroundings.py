@@ -1,4 +1,5 @@
-"""Where it runs: users, limits, file systems, containers, folders and ports that are taken, configurations that are wrong."""
+"""Tests the server's environment: users, limits, file systems, containers, folders and ports in use, and invalid
+configurations."""
 
 import os
 import shutil
@@ -20,7 +21,7 @@ def limit_of(server, name):
 
 
 def serves_and_keeps(server):
-    """One write that is there again after a kill."""
+    """Checks that one write survives a kill."""
     with Client(server) as client:
         assert client.create("/kept", b"yes") == 0
     server.kill()
@@ -32,11 +33,12 @@ def serves_and_keeps(server):
 
 @case
 def ordinary_user():
-    """As nobody, with 8 MiB of locked memory and 1,024 files: serves, and raises the files to the hard limit."""
+    """As user nobody with 8 MiB of locked memory and 1,024 files, it serves and raises its file limit to the
+    maximum."""
     launch = ["--limit", "MEMLOCK", str(8 * MIB), str(8 * MIB), "--limit", "NOFILE", "1024", "4096"]
     with temporary_folder() as folder:
         os.chmod(folder, 0o755)
-        # The build may lie where this user cannot look.
+        # This user may have no access to the build folder.
         binary = shutil.copy(zoo_binary(), f"{folder}/zoo-server")
         os.chmod(binary, 0o755)
         inner = f"{folder}/server"
@@ -57,7 +59,7 @@ def ordinary_user():
 
 @case
 def too_little_locked_memory():
-    """As nobody with 16 KiB of locked memory: serves all the same, or says which limit to raise."""
+    """As user nobody with 16 KiB of locked memory, it either serves or names the limit to raise."""
     if os.geteuid() != 0:
         launch = ["--limit", "MEMLOCK", str(16 * KIB), str(16 * KIB)]
     else:
@@ -79,7 +81,7 @@ def too_little_locked_memory():
 
 @case
 def file_system_without_o_direct():
-    """On ramfs, which refuses O_DIRECT, it says so, works, and keeps what it promised over a kill."""
+    """On ramfs, which rejects O_DIRECT, it reports that and works. Acknowledged writes survive a kill."""
     with mounted("ramfs") as disk, new_server({"dataDir": f"{disk}/data"}) as server:
         server.start()
         said = server.log()
@@ -97,14 +99,14 @@ def tmpfs():
 
 @case
 def io_uring_forbidden():
-    """Where io_uring is forbidden, as in many containers, it says what to allow and ends."""
+    """If io_uring is forbidden, as in many containers, it reports what to allow and exits."""
     for error in ("EPERM", "ENOSYS"):
         with new_server(launch=["--refuse", "io_uring_setup", error]) as server:
             code, said = server.fails_to_start()
             assert code > 0, f"{error}: {code}"
             assert "io_uring" in said and "seccomp" in said and "io_uring_setup" in said, said
             say_no_panic(said)
-            # Nothing was begun: the same folder serves where it is allowed.
+            # The failed start left no state: the same folder works once io_uring is allowed.
             server.launch = []
             server.start()
             server.check_healthy()
@@ -112,7 +114,7 @@ def io_uring_forbidden():
 
 @case
 def two_servers_one_folder():
-    """A second server on a data folder is refused, and names the first; the first is not disturbed."""
+    """A second server on the same data folder fails with an error that names the first. The first is unaffected."""
     with new_server() as first:
         first.start()
         with new_server({"dataDir": first.data_folder}) as second:
@@ -120,7 +122,7 @@ def two_servers_one_folder():
             assert code > 0 and "in use by" in said and f"process {first.pid}" in said, (code, said)
             say_no_panic(said)
             first.check_healthy()
-            # The lock goes with its process, however that ends.
+            # The lock is released however the process exits.
             first.kill()
             second.start()
             second.check_healthy()
@@ -128,7 +130,7 @@ def two_servers_one_folder():
 
 @case
 def port_in_use():
-    """A port that is taken: the error names it, whoever has it."""
+    """If a port is in use by any process, the error names the port."""
     with new_server() as first:
         first.start()
         with new_server({"clientPort": first.port}) as second:
@@ -146,7 +148,7 @@ def port_in_use():
 
 @case
 def data_folder_that_cannot_be_used():
-    """Not writable, a file in its place, a read-only file system: a clear error with its path, and no panic."""
+    """The data folder is not writable, is a file, or is read-only: a clear error with its path, and no panic."""
     with temporary_folder() as folder:
         in_the_way = f"{folder}/file"
         with open(in_the_way, "w") as file:
@@ -162,7 +164,7 @@ def data_folder_that_cannot_be_used():
             os.chmod(folder, 0o755)
             binary = shutil.copy(zoo_binary(), f"{folder}/zoo-server")
             os.chmod(binary, 0o755)
-            os.makedirs(f"{folder}/data/zoo-1")  # root's: nobody may look, and not write
+            os.makedirs(f"{folder}/data/zoo-1")  # owned by root: user nobody can read it but not write
             with new_server({"dataDir": f"{folder}/data"}, launch=["--user", str(NOBODY)], binary=binary) as server:
                 os.chmod(server.folder, 0o755)
                 code, said = server.fails_to_start()
@@ -172,7 +174,7 @@ def data_folder_that_cannot_be_used():
 
 @case
 def log_folder_that_is_not_mounted():
-    """An empty folder in the place of dataLogDir, with and without a snapshot: refused, and nothing is lost when it is back."""
+    """An empty folder replaces dataLogDir, with and without a snapshot: startup fails, and nothing is lost."""
     with temporary_folder() as folder:
         log, away = f"{folder}/log", f"{folder}/away"
         os.mkdir(log)
@@ -208,7 +210,7 @@ def log_folder_that_is_not_mounted():
 
 @case
 def wrong_configurations():
-    """Each mistake in zoo.cfg is said with its key and its line, and ends with code 2 before anything is made."""
+    """Each error in zoo.cfg is reported with its key and line. The server exits with code 2 and creates nothing."""
     mistakes = [({"tickTime": "soon"}, "tickTime"), ({"clientPort": "70000"}, "clientPort"), ({"clientPort": "x"}, "clientPort"),
                 ({"dataDir": None}, "dataDir"), ({"maxClientCnxns": "many"}, "maxClientCnxns"),
                 ({"minSessionTimeout": 9000, "maxSessionTimeout": 8000}, "essionTimeout"),

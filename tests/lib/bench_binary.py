@@ -1,4 +1,4 @@
-"""Builds one of `benches/`, and says where it lies: cargo gives a bench's binary a name of its own choice."""
+"""Builds a benchmark in `benches/` and finds its binary, whose name cargo chooses."""
 
 import functools
 import json
@@ -10,7 +10,7 @@ from tests import ROOT
 
 @functools.cache
 def bench_binary(bench, variable=None):
-    """The path of the binary of `bench`; that which the environment's `variable` names, if it does."""
+    """Returns the path of the binary of `bench`. The environment variable named by `variable` overrides it."""
     if told := os.environ.get(variable or ""):
         return told
     command = ["cargo", "build", "--release", "--bench", bench, "--message-format", "json", "-q"]

@@ -1,4 +1,4 @@
-"""A session of one client over frames.py: quick, with every number of the answers in sight.
+"""A fast client session on top of frames.py. It exposes every field of the responses.
 
     from client import Client, Gone, Refused
     client = Client(host, port, timeout_ms=10_000)             # a new session; Refused if the server does not know a given one
@@ -6,7 +6,7 @@
     client.push(Op.SYNC, string("/a")); client.push(Op.GET_DATA, path_watch("/a", False)); client.take(); client.take()
     again = Client(host, port, **client.ticket())              # the same session on another server
 
-Whatever the network does to it is Gone: after that it is not known whether the requests on their way have taken effect.
+Every network failure raises Gone. The outcome of the requests in flight is then unknown.
 """
 
 import struct
@@ -37,15 +37,15 @@ STAT_NAMES = ("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversi
 
 
 class Gone(Exception):
-    """The connection is over, or nothing came in time."""
+    """The connection is closed, or the response timed out."""
 
 
 class Refused(Exception):
-    """The server says that the session is no more."""
+    """The server reports that the session has expired."""
 
 
 class Disorder(Exception):
-    """An answer to another request than the one whose turn it is."""
+    """A response arrived out of order."""
 
 
 class Client:
@@ -53,11 +53,11 @@ class Client:
                  connect_seconds=ANSWER_SECONDS_MAX, answer_seconds=ANSWER_SECONDS_MAX):
         self.answer_seconds = answer_seconds
         self.asked_ms = timeout_ms
-        # A session's numbers go on where they were, as with the Java client: a follower of Apache's takes a commit with the
-        # session and number of a request that waits for that request's own, whichever connection it came from.
+        # Xids continue across reconnects, as in the Java client. An Apache follower matches a commit to a waiting
+        # request by session and xid, even if the commit came from another connection.
         self.next_xid = next_xid
         self.events = 0
-        self.waiting = deque()              # the numbers of the requests that are not answered yet
+        self.waiting = deque()              # xids of the requests in flight
         self.last_zxid = last_zxid          # the newest zxid this session has seen
         try:
             self.socket = Socket(host, port, timeout=connect_seconds)
@@ -76,7 +76,7 @@ class Client:
             raise Refused(f"session 0x{session & (1 << 64) - 1:x} is refused")
 
     def ticket(self):
-        """What the same session needs to go on elsewhere."""
+        """Returns the arguments that resume this session on another connection."""
         return {"session": self.session, "password": self.password, "last_zxid": self.last_zxid, "timeout_ms": self.asked_ms,
                 "next_xid": self.next_xid}
 
@@ -87,7 +87,7 @@ class Client:
             raise Gone("the server has closed the connection")
 
     def take(self):
-        """The next answer: (zxid, err, body)."""
+        """Returns the next response: (zxid, err, body)."""
         while True:
             payload = self.socket.receive(self.answer_seconds)
             if payload in (CLOSED, SILENT):
@@ -110,7 +110,7 @@ class Client:
         return self.take()
 
     def ask_all(self, op, bodies, window=200):
-        """The answers to all of them, in their order; so many are on their way at once."""
+        """Pipelines the requests, with a limit on the number in flight. Returns their responses in order."""
         answers = []
         for start in range(0, len(bodies), window):
             part = bodies[start:start + window]
@@ -125,7 +125,7 @@ class Client:
     def ping(self):
         self.socket.send(frame(request(-2, Op.PING)))
 
-    # The everyday requests. The error is returned, not raised: the tests look at it.
+    # Common requests. They return the error instead of raising it, because the tests check it.
 
     def create(self, path, data=b"", flags=0, acls=None):
         """(error, the path created)."""
@@ -160,7 +160,7 @@ class Client:
         return self.ask(Op.SYNC, string(path))[1]
 
     def end(self):
-        """Closes the session in order; True if the server has confirmed it."""
+        """Closes the session. Returns True if the server has confirmed it."""
         try:
             self.ask(Op.CLOSE_SESSION)
             return True
@@ -179,13 +179,13 @@ def read_stat(body, at=0):
 
 
 def read_data(body):
-    """(data, stat) of a getData."""
+    """Decodes a getData response to (data, stat)."""
     length = struct.unpack_from(">i", body)[0]
     return None if length < 0 else body[4:4 + length], read_stat(body, 4 + max(length, 0))
 
 
 def read_strings(body, at=0):
-    """(the strings of a vector, where it ends)."""
+    """Decodes a vector of strings. Returns (strings, end offset)."""
     count = struct.unpack_from(">i", body, at)[0]
     at += 4
     words = []

@@ -1,5 +1,5 @@
-"""Whether all members of an ensemble hold the same: every znode with its data, ACLs and all fields of its stat, at one zxid, and
-the digest that each server keeps of its tree.
+"""Checks that all members of an ensemble have the same tree at one zxid. It compares the data, ACLs and stat of every
+znode, and each server's tree digest.
 
     from compare import same_everywhere
     tree = same_everywhere(ensemble)      # path to (value, stat); Different if members differ, or do not come to rest
@@ -15,14 +15,14 @@ from tests.lib.frames import Op, path_version, path_watch, string
 from tests.lib.servers import four_letters
 
 REST_SECONDS_MAX = 40.0
-HASH_EVERY = 128            # the zxids at which a server keeps its digest
+HASH_EVERY = 128            # a server records its digest at multiples of this zxid
 SESSION_MS = 30_000
-# Each server writes the ensemble's configuration into its own tree at its start, with its own clock, outside the log.
+# On startup, each server writes the configuration into its own tree. It uses its own clock and bypasses the log.
 LOCAL = {"/zookeeper/config": ("mtime", "version")}
 
 
 def ttl_owner(ttl_ms):
-    """What the server keeps as the owner of a TTL znode (EphemeralType.TTL)."""
+    """Returns the owner that the server stores for a TTL znode (EphemeralType.TTL)."""
     return ttl_ms | -1 << 56
 
 
@@ -35,7 +35,7 @@ class Moving(Exception):
 
 
 def read_tree(client, top="/"):
-    """Path to (value, stat) of all znodes."""
+    """Returns a map from path to (value, stat) for all znodes."""
     tree, level = {}, [top]
     while level:
         parents = []
@@ -58,7 +58,7 @@ def read_tree(client, top="/"):
 
 
 def read_acls(client, paths):
-    """Path to the bytes of its access control list."""
+    """Returns a map from path to the encoded access control list."""
     acls = {}
     for path, (_, err, body) in zip(paths, client.ask_all(Op.GET_ACL, [string(path) for path in paths])):
         if err != OK:
@@ -68,8 +68,8 @@ def read_acls(client, paths):
 
 
 def digest(tree, hidden_owners):
-    """AdHash of all znodes, as ZooKeeper's DigestCalculator defines it: what is below /zookeeper does not count. The digest
-    counts the owner of a container or TTL znode, which no client is shown: `hidden_owners` has it by path."""
+    """Computes the AdHash of all znodes outside /zookeeper, like ZooKeeper's DigestCalculator. The digest includes the
+    owner of a container or TTL znode. Clients cannot see that owner, so `hidden_owners` supplies it by path."""
     total = 0
     for path, (value, stat) in tree.items():
         if path.startswith("/zookeeper/"):
@@ -84,7 +84,7 @@ def digest(tree, hidden_owners):
 
 
 def difference(first, other):
-    """None, or what differs between two (tree, acls)."""
+    """Describes the difference between two (tree, acls) pairs. Returns None if they are equal."""
     for path in sorted(set(first[0]) | set(other[0])):
         if path not in first[0] or path not in other[0]:
             return f"{path} is only in {'the first' if path in first[0] else 'the other'}"
@@ -100,7 +100,7 @@ def difference(first, other):
 
 
 def connect(member, seconds_max=REST_SECONDS_MAX, timeout_ms=SESSION_MS):
-    """A new session on this very member; a server that has just joined may need a moment."""
+    """Opens a session on this member. It retries, because a server that has just joined may not be ready."""
     deadline = time.monotonic() + seconds_max
     while True:
         try:
@@ -112,7 +112,7 @@ def connect(member, seconds_max=REST_SECONDS_MAX, timeout_ms=SESSION_MS):
 
 
 def same_everywhere(ensemble):
-    """Compares all members that run; waits until they rest. Returns the tree."""
+    """Waits until the running members are idle, and compares them. Returns the tree."""
     deadline = time.monotonic() + REST_SECONDS_MAX
     members = [ensemble[identity] for identity in ensemble.running()]
     with ExitStack() as stack:
@@ -136,7 +136,7 @@ def same_everywhere(ensemble):
 
 
 def _newest(clients):
-    """The one zxid at which all are."""
+    """Returns the zxid that all members have reached."""
     for client in clients:
         client.sync()
     zxids = {client.ask(Op.EXISTS, path_watch("/", False))[0] for client in clients}
@@ -161,7 +161,7 @@ def _compare(members, clients):
 
 
 def _compare_digests(members, clients, due):
-    """Uses up zxids with requests that fail until all servers keep their digest, and compares."""
+    """Consumes zxids with failing requests until all servers record their digest, then compares the digests."""
     zxid = _newest(clients)
     while zxid % HASH_EVERY:
         zxid = clients[0].ask_all(Op.DELETE, [path_version("/no-such-znode", -1)] * (HASH_EVERY - zxid % HASH_EVERY))[-1][0]

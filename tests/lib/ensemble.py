@@ -1,4 +1,4 @@
-"""Ensembles of real servers for the tests: Debian's Apache ZooKeeper ("apache") and ours ("zoo") in any mixture.
+"""Runs ensembles of real servers, in any mix of Debian's Apache ZooKeeper ("apache") and ours ("zoo").
 
     from ensemble import Ensemble
     with Ensemble(["zoo", "apache", "zoo"], observers={3}) as ensemble:     # ids 1, 2, 3; on loopback
@@ -13,11 +13,11 @@
         ensemble.cut({1}, {2, 3}, one_way=True)           # only what 1 sends is lost
         ensemble.heal()
 
-Every server gets the same zoo.cfg (its own dataDir and address apart), as an operator would write it. Only processes started
-here are ended, by their id; namespaces, bridges and mounts made here carry the id of this process in their names.
+All servers get the same ordinary zoo.cfg, except for dataDir and address. This module kills only the processes that it
+started, by pid. The names of its namespaces, bridges and mounts contain the pid of this process.
 
-A partition drops packets silently, as a broken switch does: the receiver's routing rules make what comes from the sender's
-address vanish (`ip rule ... blackhole`). That needs neither iptables nor tc, which a kernel may lack.
+A partition drops packets silently, like a broken switch. The receiver's routing rules discard packets from the sender's
+address (`ip rule ... blackhole`). This needs neither iptables nor tc, which a kernel may lack.
 """
 
 import atexit
@@ -36,12 +36,12 @@ from tests.lib.servers import Server, four_letters, free_port, zoo_binary
 SERVE_SECONDS_MAX = 60.0
 POLL_SECONDS = 0.02
 MODES = ("leader", "follower", "observer", "standalone", "read-only")
-# Several virtual machines share a small computer. slf4j-simple: what Apache says goes to standard error.
+# Several JVMs share a small machine. slf4j-simple sends Apache's log to standard error.
 JVM_FLAGS = ["-Xmx256m", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
              "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
 APACHE_CLASS_PATH = f"{os.environ.get('ZOO_APACHE_CP', servers.APACHE_CLASS_PATH)}:/usr/share/java/slf4j-simple.jar"
 
-# A busy machine may not run a server for a second or two; where a test waits for a timeout it asks for a shorter syncLimit.
+# A busy machine may stall a server for a second or two. Tests that wait for a timeout set a shorter syncLimit.
 CONFIG = {
     "tickTime": 500,
     "initLimit": 40,
@@ -52,7 +52,7 @@ CONFIG = {
     "preAllocSize": 64,
     "snapCount": 10_000,
 }
-# For `Ensemble(config=...)`: what ZooKeeper's sample has, and defaults in place of the above.
+# For `Ensemble(config=...)`: replaces the values above with those of ZooKeeper's sample configuration and the defaults.
 SAMPLE_CONFIG = {
     "tickTime": 2000,
     "initLimit": 10,
@@ -65,20 +65,20 @@ SAMPLE_CONFIG = {
 
 
 class NotPermitted(Exception):
-    """The machine does not allow network namespaces (or mounts) to be made; the message says why."""
+    """The machine forbids creating network namespaces or mounts. The message gives the reason."""
 
 
 class Trouble(Exception):
-    """The ensemble does not do what was waited for; the message has the ends of the logs."""
+    """The ensemble did not reach the expected state. The message includes the tail of each log."""
 
 
 # --- networks ------------------------------------------------------------------------------------------
 
 class Loopback:
-    """All on 127.0.0.1, told apart by their ports."""
+    """All servers run on 127.0.0.1, with different ports."""
 
     def __init__(self, ids):
-        # Held until all are chosen, so that no two are the same.
+        # Hold each port until all are chosen, so that they are distinct.
         taken = set()
         self.ports = {}
         for identity in ids:
@@ -102,7 +102,7 @@ class Loopback:
 
 
 class Namespaces:
-    """Each server in a network namespace of its own, all on one bridge; the tests are on it too."""
+    """Each server runs in its own network namespace. One bridge connects the servers and the tests."""
 
     _number = 0
 
@@ -154,7 +154,7 @@ class Namespaces:
         return f"{self.subnet}.{identity}"
 
     def join(self, identity):
-        """Makes the namespace `identity`. Those beside the servers' are for clients that are to be cut off."""
+        """Creates the namespace `identity`. Tests add namespaces for clients that they want to cut off."""
         self.rules.setdefault(identity, set())
         name, outer = self.name(identity), f"zv{self.tag}{identity}"
         self._ip("netns", "add", name)
@@ -164,7 +164,7 @@ class Namespaces:
         self._ip("-n", name, "addr", "add", f"{self.host(identity)}/24", "dev", "eth0")
         self._ip("-n", name, "link", "set", "lo", "up")
         self._ip("-n", name, "link", "set", "eth0", "up")
-        # The rule that finds a machine's own addresses comes first of all; put it behind those that cut.
+        # The rule for local addresses has the highest priority. Move it after the rules that drop packets.
         self._ip("-n", name, "rule", "add", "pref", "1000", "lookup", "local")
         self._ip("-n", name, "rule", "del", "pref", "0", "lookup", "local")
 
@@ -172,7 +172,7 @@ class Namespaces:
         return ["nsenter", f"--net=/run/netns/{self.name(identity)}", *command]
 
     def drop(self, source, target):
-        """What comes to `target` from `source` is lost from now on."""
+        """Starts dropping the packets from `source` to `target`."""
         if source not in self.rules[target]:
             self.rules[target].add(source)
             self._ip("-n", self.name(target), "rule", "add", "pref", "10", "from", self.host(source), "blackhole")
@@ -198,7 +198,7 @@ NETWORKS = {"loopback": Loopback, "namespaces": Namespaces}
 
 
 def namespaces_permitted():
-    """None, or why not."""
+    """Returns None if namespaces are permitted, otherwise the reason."""
     try:
         Namespaces([1]).close()
         return None
@@ -223,7 +223,7 @@ class Member(Server):
             self.class_path = APACHE_CLASS_PATH
         self.data_folder = data_folder or os.path.join(folder, "data")
         self.paused = False
-        self.fault = None  # what its disk does wrong from the next start on (ZOO_FAULT, ours only)
+        self.fault = None  # disk fault to inject from the next start on (ZOO_FAULT, ours only)
         self.keys.update({"dataDir": self.data_folder, "clientPort": self.port, "clientPortAddress": self.host})
         self.keys.update(CONFIG)
         self.keys.update(ensemble.config)
@@ -247,7 +247,7 @@ class Member(Server):
         super().spawn()
 
     def ask(self, word, seconds_max=2.0):
-        """The answer to a four-letter word, or "" if none comes."""
+        """Returns the response to a four-letter command, or "" if none arrives."""
         if self.paused or not self.alive():
             return ""
         try:
@@ -261,7 +261,7 @@ class Member(Server):
         return found.group(1) if found else None
 
     def figures(self):
-        """What `mntr` says: name to text."""
+        """Returns the output of `mntr` as a map from name to text."""
         return dict(line.split("\t", 1) for line in self.ask("mntr").splitlines() if "\t" in line)
 
     def log(self, start=0):
@@ -280,7 +280,7 @@ class Member(Server):
 class Ensemble:
     """See the top of the file. Ids are 1, 2, ... in the order of `kinds`."""
 
-    stand_in = None             # the kind that plays all parts, to test a test
+    stand_in = None             # replaces the kind of every member, to validate a test
 
     @classmethod
     def play_as(cls, kind):
@@ -288,7 +288,7 @@ class Ensemble:
 
     def __init__(self, kinds, *, observers=(), config=None, network="loopback", jvm_flags=(), plain_jvm_flags=None,
                  folders=None, label="ensemble", initial=None):
-        """`initial`: the members of the first configuration (all); the others join by a reconfiguration."""
+        """`initial` lists the members of the first configuration (default: all). The others join by reconfiguration."""
         self.observers = set(observers)
         self.initial = initial
         self.config = dict(config or {})
@@ -300,10 +300,10 @@ class Ensemble:
         self.story = []
         self.generation = dict.fromkeys(self.ids, 1)
         self.retired = []
-        self.may_end = set()                        # servers whose end by themselves is no surprise
-        self.hidden_owners = {}                     # path to the owner of a TTL znode that lasts, see compare.digest
+        self.may_end = set()                        # servers that are allowed to exit
+        self.hidden_owners = {}                     # path to the owner of a remaining TTL znode, see compare.digest
         self._numbers = itertools.count(1)
-        self.data_folders = dict(folders or {})     # id to a data folder elsewhere, as on a small disk
+        self.data_folders = dict(folders or {})     # id to a custom data folder, for example on a small disk
         self.members = {identity: self._member(identity, kind) for identity, kind in zip(self.ids, kinds)}
 
     def _member(self, identity, kind):
@@ -311,7 +311,8 @@ class Ensemble:
         return Member(kind, identity, self, folder, self.data_folders.get(identity))
 
     def member_lines(self, own):
-        """The first configuration as server `own` has it: one that is to join is an observer in its own, and in no other."""
+        """Returns the first configuration of server `own`. A server that joins later appears only in its own
+        configuration, as an observer."""
         lines = []
         for identity in self.initial or self.ids:
             role = "observer" if identity in self.observers else "participant"
@@ -334,7 +335,7 @@ class Ensemble:
         return self.members[identity]
 
     def close(self, keep=False):
-        """Ends all and removes what was made."""
+        """Stops all servers and removes everything that the ensemble created."""
         for member in [*self.members.values(), *self.retired]:
             member.kill()
         self.network.close()
@@ -342,18 +343,18 @@ class Ensemble:
             shutil.rmtree(self.folder, ignore_errors=True)
 
     def note(self, what):
-        """Writes down what was done, for the report of a failure."""
+        """Records an action for the failure report."""
         self.story.append(f"{time.monotonic() - self.started:7.2f} s  {what}")
 
     def report(self, bytes_max=6000):
-        """What was done, and the ends of all logs."""
+        """Returns the recorded actions and the tail of each log."""
         parts = ["what was done:", *self.story]
         for member in self.members.values():
             state = "paused" if member.paused else "runs" if member.alive() else "does not run"
             parts.append(f"--- {member.name}, {state}, {member.log_file}:\n{member.log_tail(bytes_max)}")
         return "\n".join(parts)
 
-    # --- what is the case ------------------------------------------------------------------------------
+    # --- state -----------------------------------------------------------------------------------------
 
     @property
     def participants(self):
@@ -366,7 +367,8 @@ class Ensemble:
         return {identity: self.members[identity].mode() for identity in self.running()}
 
     def leader(self):
-        """The id of the server that leads now, or None. Of two that say so (one of them mistaken), the one that others follow."""
+        """Returns the id of the current leader, or None. If two servers claim to lead, returns the one with
+        followers."""
         leading = [identity for identity, mode in self.modes().items() if mode == "leader"]
         if len(leading) < 2:
             return leading[0] if leading else None
@@ -378,7 +380,7 @@ class Ensemble:
     # --- waiting ---------------------------------------------------------------------------------------
 
     def wait(self, what, condition, seconds_max=SERVE_SECONDS_MAX):
-        """What `condition()` gives as soon as it is true."""
+        """Waits until `condition()` returns a true value, and returns that value."""
         deadline = time.monotonic() + seconds_max
         while True:
             value = condition()
@@ -392,14 +394,14 @@ class Ensemble:
             time.sleep(POLL_SECONDS)  # the polling interval of a bounded wait
 
     def wait_leader(self, but=(), seconds_max=SERVE_SECONDS_MAX):
-        """Waits until one leads that is none of `but`; its id."""
+        """Waits for a leader that is not in `but`, and returns its id."""
         def found():
             leader = self.leader()
             return leader if leader not in but else None
         return self.wait(f"a leader that is none of {list(but)}", found, seconds_max)
 
     def wait_settled(self, seconds_max=SERVE_SECONDS_MAX):
-        """Waits until all that run serve, one leads and all others follow it; the leader's id."""
+        """Waits until all running members serve clients and agree on one leader. Returns the leader's id."""
         def settled():
             modes = self.modes()
             leading = [identity for identity, mode in modes.items() if mode == "leader"]
@@ -418,7 +420,7 @@ class Ensemble:
         return leader
 
     def allow_end(self, identity):
-        """From now on this one may end by itself. Returns a function that tells whether it has."""
+        """Allows this server to exit. Returns a function that reports whether it has exited."""
         self.may_end.add(identity)
         return lambda: not self.members[identity].alive()
 
@@ -426,10 +428,10 @@ class Ensemble:
         self.may_end.discard(identity)
 
     def sequence(self):
-        """A number that was not given before."""
+        """Returns a new unique number."""
         return next(self._numbers)
 
-    # --- doing -----------------------------------------------------------------------------------------
+    # --- actions ---------------------------------------------------------------------------------------
 
     def spawn(self, ids=None):
         for identity in ids or self.ids:
@@ -437,14 +439,14 @@ class Ensemble:
             self.members[identity].spawn()
 
     def start(self, ids=None, seconds_max=SERVE_SECONDS_MAX):
-        """Starts these (all) and waits until the whole serves; the leader's id."""
+        """Starts these members (default: all) and waits until the ensemble serves. Returns the leader's id."""
         self.spawn(ids)
         return self.wait_settled(seconds_max)
 
     def kill(self, *ids):
         for identity in ids:
             self.note(f"kill -9 {self.members[identity].name}")
-        # All first, then wait: they are to die at one moment.
+        # Signal all before waiting for any, so that they die at the same time.
         for identity in ids:
             process = self.members[identity].process
             if process is not None and process.poll() is None:
@@ -453,7 +455,7 @@ class Ensemble:
             self.members[identity].kill()
 
     def stop(self, identity):
-        """As an operator does: SIGTERM."""
+        """Stops members with SIGTERM, as an operator does."""
         self.note(f"stop {self.members[identity].name}")
         return self.members[identity].stop()
 
@@ -470,8 +472,8 @@ class Ensemble:
             self.members[identity].paused = False
 
     def replace(self, identity, kind, keeps_data=False):
-        """Ends a server in order and puts one of another kind in its place, with no data or, if it `keeps_data`, on the same folder.
-        It is not started."""
+        """Stops a server cleanly and replaces it with one of another kind, without starting it. The new server is
+        empty, unless `keeps_data` is set."""
         old = self.members[identity]
         if old.process is not None:
             self.stop(identity)
@@ -486,7 +488,7 @@ class Ensemble:
         self.note(f"{old.name} becomes {self.members[identity].name}")
 
     def wipe(self, identity):
-        """All its data is gone, as with a new disk."""
+        """Deletes all data of a member, as if its disk were replaced."""
         member = self.members[identity]
         assert not member.alive(), f"{member.name} runs"
         self.note(f"wipe {member.name}")
@@ -495,7 +497,7 @@ class Ensemble:
             shutil.rmtree(path) if os.path.isdir(path) else os.remove(path)
 
     def cut(self, some, others, one_way=False):
-        """Nothing goes from `some` to `others` any more, nor back unless `one_way`."""
+        """Drops all packets from `some` to `others`, and in the opposite direction unless `one_way` is set."""
         self.note(f"cut {sorted(some)} {'->' if one_way else '|'} {sorted(others)}")
         for source in some:
             for target in others:

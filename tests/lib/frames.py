@@ -1,5 +1,5 @@
-"""A small client of the ZooKeeper protocol that can say anything: any bytes, any opcode, pipelined
-frames, half frames. It knows the records, not the rules; the tests that use it know the rules.
+"""A low-level ZooKeeper client that can send anything: arbitrary bytes and opcodes, pipelined frames, partial frames.
+It only encodes and decodes records. The tests check the rules of the protocol.
 
     from frames import Socket, Connect, Op, frame, request
     sock = Socket(host, port)
@@ -7,9 +7,8 @@ frames, half frames. It knows the records, not the rules; the tests that use it 
     reply = sock.receive(5.0)              # the bytes of one frame, or CLOSED, or SILENT
     sock.send(frame(request(1, Op.EXISTS, path_watch("/", False))))
 
-Everything is big endian. A string or buffer of None is sent as length -1.
-Decoders return plain lists of (field name, kind, value), in the order of the wire; `kind` tells a
-comparison how to look at the value: "zxid", "time", "session", "plain".
+All values are big-endian. None as a string or buffer is sent as length -1. Decoders return lists of (field name, kind,
+value) in wire order. `kind` selects how the value is compared: "zxid", "time", "session" or "plain".
 """
 
 import socket
@@ -17,7 +16,7 @@ import struct
 import time
 
 CLOSED = "closed"   # the peer closed the connection (FIN or RST)
-SILENT = "silent"   # nothing came within the time given
+SILENT = "silent"   # nothing arrived before the timeout
 
 
 class Op:
@@ -116,7 +115,7 @@ def request(xid, op, body=b""):
 
 
 def connect_request(*, protocol=0, last_zxid=0, timeout=30000, session=0, password=bytes(16), read_only=None):
-    """`read_only` None leaves the byte out, as very old clients do."""
+    """If `read_only` is None, omits its byte, as very old clients do."""
     tail = b"" if read_only is None else boolean(read_only)
     return i32(protocol) + i64(last_zxid) + i32(timeout) + i64(session) + buffer(password) + tail
 
@@ -150,7 +149,7 @@ def multi_header(op, done, err):
 
 
 def multi_body(parts, end=True):
-    """`parts` are (op, body); `end` False leaves out the closing header."""
+    """`parts` is a list of (op, body). If `end` is False, omits the closing header."""
     body = b"".join(multi_header(op, False, -1) + part for op, part in parts)
     return body + (multi_header(-1, True, -1) if end else b"")
 
@@ -169,7 +168,7 @@ def auth_body(scheme, credentials, kind=0):
 # --- reading -------------------------------------------------------------------------------------------
 
 class Short(Exception):
-    """The bytes end before the record does."""
+    """The record is truncated."""
 
 
 class Reader:
@@ -291,13 +290,13 @@ BODIES = {
 
 
 def decode_header(payload):
-    """(xid, zxid, err) of a reply or an event, and the reader of what follows."""
+    """Returns (xid, zxid, err) of a reply or an event, and a reader for the body."""
     reader = Reader(payload)
     return (reader.i32(), reader.i64(), reader.i32()), reader
 
 
 def decode_body(op, reader):
-    """The fields of the reply to `op`; bytes that do not fit its record end up in a field "extra"."""
+    """Returns the fields of the reply to `op`. Bytes that do not fit the record go into the field "extra"."""
     start = reader.at
     fields = []
     if op in BODIES and reader.at < len(reader.data):
@@ -321,7 +320,7 @@ def decode_event(reader):
 
 
 def decode_connect(payload):
-    """The fields of a ConnectResponse; `readOnly` only if its byte is there."""
+    """Returns the fields of a ConnectResponse. `readOnly` is included only if its byte is present."""
     reader = Reader(payload)
     fields = [("protocolVersion", "plain", reader.i32()), ("timeOut", "plain", reader.i32()),
               ("sessionId", "session", reader.i64()), ("passwd", "password", reader.buffer())]
@@ -335,7 +334,7 @@ def session_password(session):
     out = b""
     while len(out) < 16:
         seed = (seed * 0x5DEECE66D + 0xB) & ((1 << 48) - 1)
-        out += struct.pack("<I", seed >> 16)  # nextBytes takes each int from its low byte up
+        out += struct.pack("<I", seed >> 16)  # nextBytes uses each int starting with its lowest byte
     return out
 
 
@@ -345,19 +344,19 @@ class Socket:
     """A TCP connection that is read frame by frame."""
 
     def __init__(self, host, port, timeout=5.0):
-        # Grows in place: a frame of many chunks would be copied at each of them.
+        # Grows in place. Otherwise each chunk of a large frame would copy the whole buffer.
         self.pending = bytearray()
         self.ended = False
         try:
             self.sock = socket.create_connection((host, port), timeout=timeout)
             self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except (ConnectionResetError, BrokenPipeError):
-            # Accepted and closed before `connect` returned: some kernels tell of it here.
+            # The server accepted and closed the connection before `connect` returned. Some kernels report that here.
             self.sock = socket.socket()
             self.ended = True
 
     def send(self, data):
-        """Sends all of it; False if the peer has gone."""
+        """Sends all bytes. Returns False if the peer has closed the connection."""
         if self.ended:
             return False
         try:
@@ -368,8 +367,8 @@ class Socket:
             return False
 
     def receive(self, timeout):
-        """The payload of the next frame, or CLOSED, or SILENT after `timeout` seconds. After the peer's
-        end, what it had sent is still given first."""
+        """Returns the payload of the next frame, or CLOSED, or SILENT after `timeout` seconds. Frames that arrived
+        before the peer closed the connection are returned first."""
         deadline = time.monotonic() + timeout
         while True:
             if len(self.pending) >= 4:
@@ -397,7 +396,7 @@ class Socket:
             self.pending += chunk
 
     def close(self, *, reset=False):
-        """Closes; with `reset` by RST, as when a machine vanishes and its address is reused."""
+        """Closes the connection. `reset` sends RST, as when a machine disappears and its address is reused."""
         if reset:
             self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.sock.close()

@@ -1,7 +1,7 @@
-"""What concurrent clients did and saw, and judges of it. Nothing here talks to a server: load.py records, these decide.
+"""Histories of concurrent clients, and checkers for them. load.py records the histories; this module does no I/O.
 
-A history is a list of Operation. An operation whose answer never came may have taken effect at any time after its beginning,
-or never. The judges return complaints, as sentences; an empty list is a pass:
+A history is a list of Operation. An operation without a response may have taken effect at any time after its start, or
+never. Each checker returns a list of complaints, which is empty on success:
 
     register_complaints     each key is a linearisable compare-and-set register (writes, CAS, linearisable reads)
     order_complaints        all clients saw one order of versions, and each session only moved forward in it, also from one
@@ -11,7 +11,7 @@ or never. The judges return complaints, as sentences; an empty list is a pass:
     ephemeral_complaints    ephemerals of living sessions are there, those of the dead are not
     pair_complaints         what was written in one multi is there wholly or not at all
 
-The linearisability search is that of Wing and Gong with Lowe's memory of (what is done, state) already tried.
+The linearizability check is the search of Wing and Gong, with Lowe's cache of visited (operations, state) pairs.
 """
 
 from collections import defaultdict
@@ -19,42 +19,42 @@ from dataclasses import dataclass, field
 
 NEVER = float("inf")
 DONE, REFUSED, UNKNOWN = "done", "refused", "unknown"
-# States that one key's search may try before it gives up, which is a complaint too.
+# The search for one key gives up after this many states. Giving up counts as a failure.
 SEARCH_MAX = 3_000_000
 
 
 class Undecided(Exception):
-    """The search was given up."""
+    """The search gave up."""
 
 
 @dataclass(slots=True)
 class Operation:
     worker: int
     session: int
-    kind: str                # "write", "cas", "read" (of this server's state), "sure read" (linearisable)
+    kind: str                # "write", "cas", "read" (may be stale), "sure read" (linearizable)
     key: str
     invoked: float
     value: bytes = None      # written, or read
-    expected: int = None     # of a cas: the version it wants
+    expected: int = None     # the version that a cas expects
     completed: float = NEVER
-    outcome: str = UNKNOWN   # REFUSED: of a cas, the version was another one
-    version: int = None      # of the znode, after a write or as read
-    mzxid: int = None        # the same
-    zxid: int = None         # in the answer's header
-    member: int = None       # who answered
+    outcome: str = UNKNOWN   # REFUSED: a cas found another version
+    version: int = None      # the znode's version, after a write or as read
+    mzxid: int = None        # the znode's mzxid, likewise
+    zxid: int = None         # from the response header
+    member: int = None       # the member that responded
 
 
 @dataclass(slots=True)
 class Add:
-    """A create, unordered among others: plain, or with a sequence number; perhaps deleted later."""
+    """A plain or sequential create, independent of other operations. The znode may be deleted later."""
 
     worker: int
-    path: str                # asked for; of a sequential one the prefix
+    path: str                # the requested path, or the prefix of a sequential znode
     value: bytes
     sequential: bool = False
     outcome: str = UNKNOWN
-    created: str = None      # the path answered
-    removal: str = None      # None (not asked for), DONE, REFUSED, UNKNOWN
+    created: str = None      # the path in the response
+    removal: str = None      # None (not requested), DONE, REFUSED, UNKNOWN
 
 
 @dataclass(slots=True)
@@ -78,7 +78,7 @@ class Pair:
 # --- one register --------------------------------------------------------------------------------------
 
 def register_step(state, operation):
-    """The state after the operation took effect, or None if its answer contradicts `state`: (version, value)."""
+    """Returns the state (version, value) after the operation, or None if its response contradicts `state`."""
     version, value = state
     kind, outcome = operation.kind, operation.outcome
     if kind == "write":
@@ -96,17 +96,17 @@ def register_step(state, operation):
 
 
 def version_before(operation):
-    """The version that the register must have when the operation takes effect, or None if any may do."""
+    """Returns the version that the register must have when the operation takes effect, or None for any version."""
     if operation.outcome != DONE:
         return None
     return operation.version - 1 if operation.kind in ("write", "cas") else operation.version
 
 
 def linearise(operations, initial):
-    """None if there is an order that explains all answers, else the operation at which every order fails."""
+    """Returns None if some order explains all responses, otherwise the operation at which every order fails."""
     operations = [operation for operation in operations
                   if not (operation.outcome == UNKNOWN and operation.kind not in ("write", "cas"))]
-    # A doubly linked list of calls and returns in the order of time; an operation without an answer has no return.
+    # A doubly linked list of calls and returns, ordered by time. An operation without a response has no return.
     moments = []
     for number, operation in enumerate(operations):
         moments.append((operation.invoked, 0, number))
@@ -118,7 +118,7 @@ def linearise(operations, initial):
     following = [*range(1, count), end, 0 if count else end, None]
     before = [head, *range(count - 1)] if count else []
     before += [None, count - 1]
-    # Lost writes whose values no one has read differ in nothing but their beginning: if one is needed, the oldest will do.
+    # Unanswered writes whose values were never read differ only in their start time. So it is enough to try the oldest.
     read = {operation.value for operation in operations if operation.outcome == DONE and operation.kind == "sure read"}
     older_of = {}
     unread = [number for _, is_return, number in moments if not is_return and operations[number].outcome == UNKNOWN
@@ -139,8 +139,8 @@ def linearise(operations, initial):
             if number in older_of and not done >> older_of[number] & 1:
                 after = None
             if after is not None and operation.outcome == UNKNOWN:
-                # Without this, each lost answer doubles the states to try: a version beyond what the next
-                # operation to return can bear leads nowhere.
+                # Prune states whose version is already too high for the next operation that returns. Otherwise each
+                # lost response doubles the number of states.
                 ahead = at
                 while not moments[ahead][1]:
                     ahead = following[ahead]
@@ -163,7 +163,7 @@ def linearise(operations, initial):
                     continue
             at = following[at]
         else:
-            # It returned, and nothing tried so far lets it take effect before.
+            # The operation has returned, but no order tried so far lets it take effect before its return.
             if len(stack) > deepest:
                 deepest, culprit = len(stack), (operation, state)
             if not stack:
@@ -190,7 +190,7 @@ def _relink(following, before, at):
 
 
 def register_complaints(operations, initial):
-    """`initial`: key to (version, value) before the first operation. Of the reads only the linearisable ones count."""
+    """`initial` maps each key to its first (version, value). Reads that are not linearizable are ignored."""
     by_key = defaultdict(list)
     for operation in operations:
         if operation.kind != "read":
@@ -210,10 +210,10 @@ def register_complaints(operations, initial):
     return complaints
 
 
-# --- one order, and sessions in it ---------------------------------------------------------------------
+# --- global order and session order --------------------------------------------------------------------
 
 def order_complaints(operations):
-    """`operations` of each worker in the order in which it asked."""
+    """`operations` must list each worker's operations in request order."""
     complaints = []
     observed = defaultdict(dict)             # key to version to (value, mzxid)
     for operation in operations:
@@ -251,7 +251,7 @@ def order_complaints(operations):
             complaints.append(f"{who} saw version {before} of {key}, then {operation.version} from member {operation.member}: "
                               f"{operation}")
         versions_seen[session, key] = max(before, operation.version)
-        # The state it read must hold everything up to what the session has seen before.
+        # A read must reflect everything that the session has already seen.
         overwritten = next_made[key].get(operation.version)
         if operation.kind in ("read", "sure read") and overwritten is not None and overwritten <= seen:
             complaints.append(f"{who} had seen zxid {seen:#x}, and then reads {key} at version {operation.version}, which was "
@@ -259,10 +259,10 @@ def order_complaints(operations):
     return complaints
 
 
-# --- what is there at the end --------------------------------------------------------------------------
+# --- final state ---------------------------------------------------------------------------------------
 
 def add_complaints(adds, tree, folders):
-    """`tree`: path to (value, stat) at the end; `folders`: those that hold nothing but adds."""
+    """`tree` maps each path to its final (value, stat). `folders` lists the parents that contain only adds."""
     complaints = []
     there = {path: found for path, found in tree.items() if path.rpartition("/")[0] in folders}
     by_value = defaultdict(list)

@@ -1,4 +1,4 @@
-"""The judges of history.py bite: hand-made histories, each with one thing wrong, next to one with nothing wrong.
+"""Tests the checkers of history.py with handwritten histories: valid ones, and ones with a single violation.
 
     python tests/lib/history_test.py
 """

@@ -1,4 +1,5 @@
-"""Clients that hold locks, in a process of their own, and what they believe: for tests of what happens to the old holder of a lock.
+"""Runs lock holders in a separate process, and records when each believes that it holds its lock. Tests use this to
+observe the previous holder of a lock.
 
     with Host() as host:                                    # a process; host.pause() and host.resume() stop and continue all its clients
         holder = host.hold("lock", "127.0.0.1:2181", "/locks/a", 1500)      # kazoo's Lock; see RECIPES
@@ -7,9 +8,10 @@
         holder.believed(since=when_another_acquired_it)     # for how many seconds it still believed that it has the lock
         host.share(holder, "127.0.0.1:2182")                # a second client with the same session, and the same belief
 
-A holder believes that it has the lock while its client says so. kazoo's client is connected until it reports SUSPENDED or LOST. The raw
-client sends a ping and a read 20 times a second. It doubts after two thirds of the session's timeout without an answer, as kazoo does, but
-keeps its connection, and believes again when an answer comes. An error or the end of the connection is final.
+A holder believes that it has the lock while its client is connected. For kazoo, that is until it reports SUSPENDED or
+LOST. The raw client sends a ping and a read 20 times per second. Like kazoo, it stops believing after two thirds of the
+session timeout without a response. However, it keeps its connection, and believes again when a response arrives. An
+error or a closed connection is final.
 """
 
 import json
@@ -26,16 +28,16 @@ HELD_SECONDS_MAX = 30.0
 READ_SECONDS = 0.05
 GAUGE_SECONDS = 0.02
 EPHEMERAL_SEQUENTIAL = 3
-# How long a client rests between two attempts: short, so that it does not blur what is measured.
+# The pause between two attempts of a client. It is short, so that it does not distort the measurement.
 PROMPT = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0.2, "max_delay": 0.1}
 
 
 def take(client, recipe, path, lead):
-    """Takes part in a kazoo recipe and calls `lead` once the lock is held; returns when `lead` does."""
+    """Joins a kazoo recipe and calls `lead` once the lock is held. Returns when `lead` returns."""
     from kazoo.retry import KazooRetry
     contender = {"lock": client.Lock, "election": client.Election, "read lock": client.ReadLock, "write lock": client.WriteLock}[recipe](path)
     lock = contender.lock if recipe == "election" else contender
-    # By default it rests for up to a minute after lost connections.
+    # By default, kazoo backs off for up to a minute after losing connections.
     lock._retry = KazooRetry(sleep_func=client.handler.sleep_func, **PROMPT)
     if recipe == "election":
         contender.run(lead)
@@ -48,10 +50,10 @@ def take(client, recipe, path, lead):
 RECIPES = {"lock": "lock", "election": "election", "read lock": "write lock", "write lock": "read lock", "raw": "lock"}
 
 
-# --- in the process of the tests -----------------------------------------------------------------------
+# --- in the test process -------------------------------------------------------------------------------
 
 class Holder:
-    """What is known of one holder."""
+    """The reported state of one holder."""
 
     def __init__(self, number, timeout_ms):
         self.number, self.timeout_ms = number, timeout_ms
@@ -77,14 +79,14 @@ class Holder:
             raise RuntimeError(f"a holder does not get its lock: {self.error or 'nothing came'}")
 
     def ticket(self):
-        """What `client.Client` needs to connect to the same session."""
+        """Returns the arguments that `client.Client` needs to connect to the same session."""
         return {"session": self.session[0], "password": self.session[1]}
 
     def believes(self):
         return bool(self.changes) and self.changes[-1][1]
 
     def believed(self, since):
-        """For how many seconds after `since` it has believed that it holds the lock."""
+        """Returns for how many seconds after `since` the holder believed that it held the lock."""
         ends = [when for when, _ in self.changes[1:]] + [time.monotonic()]
         return sum(max(0.0, end - max(start, since)) for (start, believes), end in zip(list(self.changes), ends) if believes)
 
@@ -93,7 +95,7 @@ class Host:
     """A process with holders. `wrap` changes its command, for example to run it in a network namespace."""
 
     def __init__(self, wrap=lambda command: command):
-        self.lock = threading.Lock()        # of the following, and of the input
+        self.lock = threading.Lock()        # protects the following fields and the input
         self.holders = {}
         self.lateness = []                  # one for each second
         self.process = subprocess.Popen(wrap([sys.executable, "-m", __name__]), stdin=subprocess.PIPE,
@@ -121,7 +123,7 @@ class Host:
         return self._add(recipe=recipe, address=address, path=path, timeout_ms=timeout_ms)
 
     def share(self, holder, address):
-        """A raw client joins the holder's session, which moves to it. It reads and pings as the first one does."""
+        """Moves the holder's session to a new raw client, which also reads and pings."""
         session, password = holder.session
         return self._add(recipe="raw", address=address, path=None, timeout_ms=holder.timeout_ms,
                          session={"session": session, "password": password.hex()})
@@ -134,13 +136,13 @@ class Host:
         return holder
 
     def drop(self, holder):
-        """Its client closes the session, if it still has it."""
+        """Makes the holder's client close its session, if it still has one."""
         with self.lock:
             self._tell(drop=holder.number)
 
     def late(self):
-        """How many seconds late a sleeping thread of the process wakes up, the noise of this machine: the 90th percentile of each second's
-        worst."""
+        """Measures the machine's noise: how many seconds late a sleeping thread of the process wakes up. Returns the
+        90th percentile of the per-second maximums."""
         return sorted(self.lateness)[len(self.lateness) * 9 // 10] if self.lateness else 0.0
 
     def pause(self):
@@ -155,7 +157,7 @@ class Host:
         self.process.wait()
 
 
-# --- in the process of the holders ---------------------------------------------------------------------
+# --- in the holders' process ---------------------------------------------------------------------------
 
 class Reporter:
     """Writes the lines that `Host` reads."""
@@ -170,11 +172,11 @@ class Reporter:
             sys.stdout.flush()
 
     def gauge(self):
-        """Reports every second how late the worst of its short sleeps ended."""
+        """Reports the longest wake-up delay of its short sleeps once per second."""
         while True:
             worst, end = 0.0, time.monotonic() + 1.0
             while (start := time.monotonic()) < end:
-                time.sleep(GAUGE_SECONDS)  # what is measured
+                time.sleep(GAUGE_SECONDS)  # the sleep that is measured
                 worst = max(worst, time.monotonic() - start - GAUGE_SECONDS)
             self.say(late=worst)
 
@@ -195,7 +197,7 @@ class KazooHolder:
         try:
             take(self.client, self.recipe, self.path, self.lead)
         except KazooException:
-            # There is nothing to release after the session's end.
+            # After the session has ended, there is nothing to release.
             if not self.dropped.is_set():
                 raise
 
@@ -218,7 +220,7 @@ class KazooHolder:
 
 
 class RawHolder:
-    """A lock as kazoo and Curator make it, over a connection that is never given up."""
+    """Takes a lock as kazoo and Curator do, but never gives up its connection."""
 
     def __init__(self, say, _, address, path, timeout_ms, session=None):
         from tests.lib.client import Client
@@ -237,7 +239,7 @@ class RawHolder:
         self.say(believes=True)
         try:
             while not self.is_dropped and self.is_answered():
-                time.sleep(READ_SECONDS)  # the rate of its requests
+                time.sleep(READ_SECONDS)  # sets the request rate
         except Gone:
             pass
         self.say(believes=False)
@@ -251,7 +253,7 @@ class RawHolder:
             raise RuntimeError(f"no lock: error {error}")
 
     def is_answered(self):
-        """Whether a ping and a read succeed; says when it begins to doubt, and when no longer."""
+        """Returns whether a ping and a read succeed. Reports when the holder stops and resumes believing."""
         from tests.lib.client import OK, Gone
         from tests.lib.frames import SILENT, Op, path_watch
         self.client.ping()
@@ -287,7 +289,7 @@ def main():
             holder = (RawHolder if recipe == "raw" else KazooHolder)(say, recipe, **more)
             holders[number] = holder
             holder.run()
-        except Exception as error:  # whatever it was: the test hears of it, and decides
+        except Exception as error:  # report every error; the test decides whether it matters
             say(error=repr(error))
 
     threading.Thread(target=reporter.gauge, daemon=True).start()

@@ -1,4 +1,4 @@
-"""Concurrent clients of an ensemble that write down what they did and saw, for the judges of history.py.
+"""Concurrent clients of an ensemble. They record their operations for the checkers in history.py.
 
     load = Load(ensemble, seed=7)
     load.start()
@@ -6,16 +6,17 @@
     ... kill, pause, cut ...
     verdict = load.finish()               # stops; compares all members; verdict.complaints, verdict.figures
 
-Each worker is a thread with one session. When its connection breaks it goes on with the same session on another member, as
-every client library does, and does not repeat what was on its way. What it does: writes and compare-and-sets of common
-registers; reads, some behind a sync and some behind a write of its own; creates (with and without sequence numbers), deletes;
-two znodes in one multi; bursts of writes and reads on a znode of its own; now and then it closes its session or abandons it. An
-ephemeral znode belongs to every session.
+Each worker is a thread with one session, and each session owns an ephemeral znode. If its connection breaks, the worker
+resumes the session on another member, like any client library. It does not retry requests in flight. A worker writes,
+reads and compare-and-sets shared registers. Some reads follow a sync or a write of the same session. It also creates
+plain and sequential znodes, deletes them, writes two znodes in one multi, and pipelines writes and reads on a private
+znode. Occasionally it closes or abandons its session.
 
-A read behind a write of the same session is linearisable: when that write is applied on the session's server, all that was
-acknowledged before it is too. A read behind a sync is so only while no deposed leader answers, as ZooKeeper's documentation says:
-`sure_sync` tells whether the faults of the test rule that out. And never on Apache's leader: there a sync of its own client does
-not wait for what is committed and not yet applied, while a follower may already have answered the writer.
+A read after a write of the same session is linearizable: when the session's server applies the write, it has applied
+everything acknowledged earlier. A read after a sync is linearizable only if no deposed leader can respond (see
+ZooKeeper's documentation). `sure_sync` states that the test's faults rule this out. On Apache's leader such a read is
+never linearizable. There, a local client's sync does not wait for committed transactions to be applied, although a
+follower may already have responded to the writer.
 """
 
 import os
@@ -32,7 +33,7 @@ from tests.lib.history import DONE, REFUSED, UNKNOWN, Add, Ephemeral, Operation,
 
 TOP = "/load"
 ADDS, NUMBERED, EPHEMERALS, PAIRS, OWN = (f"{TOP}/{name}" for name in ("adds", "numbered", "ephemerals", "pairs", "own"))
-ANSWER_SECONDS = 3.0          # then a client tries another member
+ANSWER_SECONDS = 3.0          # after this timeout a client tries another member
 CONNECT_SECONDS = 1.5
 PROGRESS_SECONDS_MAX = 60.0
 JOIN_SECONDS_MAX = 30.0
@@ -53,15 +54,15 @@ class Load:
         self.ensemble = ensemble
         self.session_ms = session_ms
         self.sure_sync = sure_sync
-        self.leave = leave                # chance of a session's end, by operation
+        self.leave = leave                # probability per operation that the session ends
         self.pace = pace
         self.stop = threading.Event()
         self.held = threading.Event()
         self.keys = [f"{TOP}/r{number}" for number in range(keys)]
         self.initial = {}
-        self.problems = []                # what no judge sees: answers that make no sense
+        self.problems = []                # invalid responses, which the checkers do not see
         self.lost_sessions = []
-        self.ended_at = {}                # dead session to when it was left
+        self.ended_at = {}                # dead session to the time when it was abandoned
         self.figures = Counter()
         self.workers = [Worker(self, number, random.Random(f"{seed}/{number}")) for number in range(workers)]
         self.witness = Witness(ensemble) if witness else None
@@ -85,13 +86,13 @@ class Load:
         self.progress()
 
     def progress(self, each=5):
-        """Waits until every worker has `each` more answers to writes: the ensemble serves all its clients."""
+        """Waits until every worker has received `each` more write responses, so the ensemble serves all its clients."""
         goals = {worker: worker.writes + each for worker in self.workers}
         self.ensemble.wait("every client gets on", lambda: all(worker.writes >= goal for worker, goal in goals.items()),
                            PROGRESS_SECONDS_MAX)
 
     def hold(self):
-        """No worker asks anything from now on; their sessions stay."""
+        """Pauses all workers. Their sessions stay open."""
         self.held.set()
         self.ensemble.wait("the workers rest", lambda: all(worker.rests for worker in self.workers))
 
@@ -103,11 +104,11 @@ class Load:
         return sum(worker.writes for worker in self.workers)
 
     def run_for(self, seconds):
-        """Lets the load go on for a while."""
+        """Lets the load run for a while."""
         time.sleep(seconds)
 
     def finish(self):
-        """Stops the workers, waits until the dead sessions have expired, and judges."""
+        """Stops the workers, waits until the dead sessions have expired, and checks the history."""
         self.stop.set()
         for worker in self.workers:
             worker.thread.join(JOIN_SECONDS_MAX)
@@ -152,7 +153,7 @@ class Load:
         return Verdict(complaints, self.figures, self.lost_sessions)
 
     def _write_down(self, operations):
-        """The whole history, for whoever looks for the reason."""
+        """Saves the whole history for debugging."""
         with open(os.path.join(self.ensemble.folder, "history.txt"), "w") as file:
             file.writelines(f"{operation}\n" for operation in sorted(operations, key=lambda operation: operation.invoked))
 
@@ -163,7 +164,8 @@ class Load:
                     worker.client.ping()
 
     def _wait_for_expiry(self):
-        """No ephemeral of a dead session is left: a new leader gives every session its whole time again, so twice that."""
+        """Waits until the ephemerals of dead sessions are gone. A new leader restarts every session timeout, so this
+        may take two timeouts."""
         client = compare.connect(self.ensemble[self.ensemble.running()[0]])
         living = {worker.client.session for worker in self.workers}
         dead = {e.path: e for worker in self.workers for e in worker.ephemerals if e.session not in living}
@@ -174,13 +176,13 @@ class Load:
             client.sync(EPHEMERALS)
             left = [name for name in client.children(EPHEMERALS) if f"{EPHEMERALS}/{name}" in dead]
             if not left or time.monotonic() > deadline:
-                break   # the judge says the rest
+                break   # the checker reports what is left
             client.ping()
             time.sleep(0.1)  # the polling interval of a bounded wait
         client.end()
 
     def _last_reads(self):
-        """Each register is read once more by everyone: a write that is lost after its last reader is lost all the same."""
+        """Every worker reads each register once more, to detect writes that were lost after their last read."""
         for worker in self.workers:
             for key in self.initial:
                 worker.sure_read(key)
@@ -214,7 +216,7 @@ class Worker:
             except Gone:
                 self.load.figures["connections broken"] += 1
                 self.disconnect()
-            except Exception as error:  # a mistake of the test itself must not pass as silence
+            except Exception as error:  # a bug in the test itself must not go unnoticed
                 self.load.problems.append(f"worker {self.number}: {error!r}")
                 raise
             self.load.stop.wait(self.load.pace)
@@ -228,10 +230,10 @@ class Worker:
             self.client = None
 
     def connect(self):
-        """On some member: goes on with the session, or opens a new one if it is lost. Whether it succeeded."""
+        """Resumes the session on some member, or opens a new one if it has expired. Returns True on success."""
         addresses = self.load.ensemble.addresses()
         choices = list(addresses)
-        # First each on another member, then wherever chance leads.
+        # Workers start on different members, and later choose at random.
         self.member = choices[self.number % len(choices)] if not self.sessions and self.client is None and self.member is None \
             else self.chance.choice(choices)
         host, port = addresses[self.member]
@@ -266,7 +268,8 @@ class Worker:
             self._odd(f"creating {path}", err)
 
     def _leave(self):
-        """The session ends: in order, or by silence. Before it falls silent it asks for a short timeout, and so moves."""
+        """Closes or abandons the session. Before abandoning it, the worker reconnects with a short timeout, which moves
+        the session."""
         if self.chance.random() < 0.5:
             self.client.end()
             self.load.figures["sessions closed"] += 1
@@ -280,7 +283,7 @@ class Worker:
                 self.client, self.ticket = None, None
 
     def stay(self):
-        """After the end of the load: is its session still there? It is connected from here on."""
+        """Checks after the load whether the session still exists, and keeps it connected."""
         deadline = time.monotonic() + PROGRESS_SECONDS_MAX
         while True:
             try:
@@ -294,13 +297,13 @@ class Worker:
             time.sleep(0.02)  # the polling interval of a bounded wait
 
     def _odd(self, what, err):
-        """An error that tells nothing of what has happened: the client goes elsewhere."""
+        """Handles an error that leaves the outcome unknown. The client moves to another member."""
         self.load.figures[f"errors {err}"] += 1
         if err == SESSION_EXPIRED:
             self.load.ensemble.note(f"worker {self.number}: {what}: the session has expired")
         raise Gone(f"{what}: error {err}")
 
-    # --- what it does ----------------------------------------------------------------------------------
+    # --- operations ------------------------------------------------------------------------------------
 
     def one(self):
         chance = self.chance
@@ -337,7 +340,7 @@ class Worker:
         return operation
 
     def _end(self, operation, answer):
-        """Takes over an answer."""
+        """Records a response."""
         zxid, err, body = answer
         operation.completed = time.monotonic()
         if err == OK:
@@ -384,7 +387,7 @@ class Worker:
         self._end(operation, self.client.take())
 
     def burst(self):
-        """Writes and reads on its own znode, all on their way at once: they must be answered in their order."""
+        """Pipelines writes and reads on the worker's own znode. The responses must arrive in order."""
         pushed = []
         for _ in range(BURST):
             write = self._begin("write", self.own, self.value())
@@ -431,7 +434,7 @@ class Worker:
 
 
 class Witness:
-    """kazoo, as an application would use it: its session must outlive all that is done."""
+    """A kazoo client, used as an application would. Its session must survive all faults."""
 
     PATH = "/load-witness"
 

@@ -1,9 +1,10 @@
-"""Reconfigurations of an ensemble of real servers: asked for as any client does, and what all its members must say behind them.
+"""Reconfigures an ensemble of real servers through a client, and checks the configuration on every member.
 
     reconfig(ensemble, joining={4: "participant"}, leaving=[2])       # asks; waits until all that run say the same
     members(ensemble)                                                 # id to role, as all say
 
-The first configuration names no client ports, as they stand in each zoo.cfg; one who joins, or changes his role, is named with his.
+The first configuration has no client ports, because each zoo.cfg sets its own. The line of a server that joins or
+changes its role includes its client port.
 """
 
 import os
@@ -18,12 +19,12 @@ RECONFIG = 16
 NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS = -13, -14
 LINE = re.compile(r"^server\.(\d+)=\S+?:(participant|observer)\b", re.MULTILINE)
 
-# `reconfig` needs a super user, or nobody who asks: what is tested here is not who may.
+# `reconfig` needs a superuser, or ACL checks must be off. Authorization is not tested here.
 CONFIG = {"reconfigEnabled": "true", "skipACL": "yes"}
 
 
 class Unexpected(Exception):
-    """A reconfiguration has not come about, or not everywhere."""
+    """A reconfiguration failed, or did not reach all members."""
 
 
 def line(ensemble, identity, role):
@@ -36,7 +37,7 @@ def body(joining, leaving, everyone, version):
 
 
 def ask(ensemble, through, joining=None, leaving=None, everyone=None, version=-1):
-    """One request; (error, the configuration's text)."""
+    """Sends one request. Returns (error, configuration text)."""
     host, port = ensemble.addresses()[through]
     client = Client(host, port, timeout_ms=20_000, answer_seconds=20.0)
     try:
@@ -47,7 +48,7 @@ def ask(ensemble, through, joining=None, leaving=None, everyone=None, version=-1
 
 
 def shown(ensemble, identity):
-    """The configuration that a member shows, or None."""
+    """Returns the configuration that a member reports, or None."""
     host, port = ensemble.addresses()[identity]
     try:
         client = Client(host, port, connect_seconds=3.0, answer_seconds=5.0)
@@ -63,7 +64,7 @@ def shown(ensemble, identity):
 
 
 def members(ensemble):
-    """What all that run say: id to role; None while they differ."""
+    """Returns the map from id to role that all running members report, or None while they disagree."""
     texts = {shown(ensemble, identity) for identity in ensemble.running()}
     if len(texts) != 1 or None in texts:
         return None
@@ -71,8 +72,8 @@ def members(ensemble):
 
 
 def reconfig(ensemble, joining=None, leaving=(), through=None, ports=None):
-    """Asks until it is done: another one may be under way, or a joiner not yet in step. Waits until all show it. `ports`: where
-    clients find some of those that join from then on."""
+    """Reconfigures, and waits until all members report the result. It retries, because another reconfiguration may be
+    running or a joining server may not be synced yet. `ports` sets new client ports for joining servers."""
     due = dict(ensemble.wait("all show one configuration", lambda: members(ensemble)))
     for identity, port in (ports or {}).items():
         ensemble[identity].port = port
@@ -87,7 +88,7 @@ def reconfig(ensemble, joining=None, leaving=(), through=None, ports=None):
         try:
             err, _ = ask(ensemble, through or ensemble.wait_leader(), lines, gone)
         except (Gone, Refused):
-            # It is not known what came of it: they say.
+            # The outcome is unknown, so ask the members.
             return members(ensemble) == due
         if err not in (OK, NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS):
             raise Unexpected(f"reconfig joining {lines}, leaving {gone}: error {err}\n{ensemble.report()}")
@@ -108,14 +109,14 @@ def is_open(host, port):
 
 
 def growing_and_shrinking(ensemble, load):
-    """The scenario that every mixture goes through; the ensemble begins with 1, 2, 3, and 4 waits."""
+    """The scenario for every mix of kinds. The ensemble starts with members 1, 2 and 3, and server 4 waits to join."""
     wait = ensemble.wait
     ensemble.spawn([4])
     wait("server 4 follows", lambda: ensemble[4].mode() in ("follower", "observer"))
     reconfig(ensemble, {4: "participant"})
     ensemble.wait_settled()
     load.progress()
-    # Three of four decide now: without one follower 4's vote is needed.
+    # The quorum is now three of four. With one follower down, it needs the vote of server 4.
     leader = ensemble.leader()
     silent = next(identity for identity in (1, 2, 3) if identity != leader)
     ensemble.kill(silent)
@@ -123,7 +124,7 @@ def growing_and_shrinking(ensemble, load):
     ensemble.start([silent])
     load.progress()
 
-    # Clients find 4 at another port, and no more at the one before; those that it has stay.
+    # Server 4 moves to another client port and closes the old one. Its existing clients stay connected.
     host, port = ensemble.addresses()[4]
     client = Client(host, port, timeout_ms=20_000)
     reconfig(ensemble, {4: "participant"}, ports={4: free_port()})
@@ -133,18 +134,18 @@ def growing_and_shrinking(ensemble, load):
     wait("the port before is closed", lambda: not is_open(host, port))
     load.progress()
 
-    # The leader is taken out: another one leads, and it follows without a vote.
+    # Remove the leader. Another member takes over, and the old leader follows without a vote.
     leader = ensemble.leader()
     reconfig(ensemble, leaving=[leader])
     successor = ensemble.wait_leader(but=[leader, None])
     ensemble.note(f"{successor} leads instead of {leader}")
     ensemble.wait_settled()
     load.progress()
-    # And is not missed.
+    # The ensemble works without the removed server.
     ensemble.kill(leader)
     load.progress()
 
-    # A voter becomes an observer, through one that is not the leader; then the leader does.
+    # A voter becomes an observer, through a request to a follower. Then the leader becomes one.
     rest = [identity for identity in ensemble.ids if identity != leader]
     voter = next(identity for identity in rest if identity != ensemble.leader())
     through = next(identity for identity in rest if identity not in (ensemble.leader(), voter))
@@ -161,7 +162,7 @@ def growing_and_shrinking(ensemble, load):
     ensemble.wait_settled()
     load.progress()
 
-    # All of them end at once, and begin with what their files say.
+    # All servers stop at once, and restart with the configuration in their files.
     due = members(ensemble)
     ensemble.kill(*rest)
     ensemble.start(rest)
@@ -169,8 +170,8 @@ def growing_and_shrinking(ensemble, load):
     if members(ensemble) != due:
         raise Unexpected(f"after a restart of all: {members(ensemble)} instead of {due}\n{ensemble.report()}")
 
-    # The one that was taken out comes back with the configuration that it once began with, learns better, and joins again. (By
-    # the one that it knew last it is no member, and would not start.)
+    # The removed server returns with its initial configuration, learns the current one, and joins again. (It would not
+    # start with its last known configuration, in which it is not a member.)
     os.remove(ensemble[leader].config_file)
     ensemble.spawn([leader])
     wait("who was removed follows", lambda: ensemble[leader].mode() in ("follower", "observer"))
@@ -180,8 +181,9 @@ def growing_and_shrinking(ensemble, load):
     return f"{len(due)} members and one back"
 
 
-# What is refused, and how: (joining, leaving, everyone, version), the error. `{4}` stands for a fourth server's ports on a host of
-# its own, `{1}` for the first server's line. As Apache answers; the order of its checks is in the choice of the error.
+# Invalid requests as (joining, leaving, everyone, version), with the error that Apache returns. The errors also reveal
+# the order of Apache's checks. `{4}` stands for the ports of a fourth server on its own host, and `{1}` for the first
+# server's line.
 REFUSED = [
     (("some thing", None, None, -1), -8),
     (("server.4=h:1:2:participant", None, None, -1), -8),       # no client port
@@ -198,9 +200,9 @@ REFUSED = [
     ((None, None, "server.1=h:1:2:observer", -1), -5),
     ((None, None, "server.1=h:1:2\nserver.2=h:3:4\ntickTime=5", -1), -8),
     ((None, None, "server.x=h:1:2", -1), -5),
-    ((None, "x", None, 7), -103),                               # the version is looked at first
+    ((None, "x", None, 7), -103),                               # the version is checked first
     (("some thing", None, None, 0), -103),
-    # A quorum of the new configuration has to be there.
+    # A quorum of the new configuration must be connected.
     (("server.7=10.9.9.7:1:2;3,server.8=10.9.9.8:1:2;3,server.9=10.9.9.9:1:2;3", None, None, -1), -13),
     ((None, None, "server.7=10.9.9.7:1:2;3,server.8=10.9.9.8:1:2;3", -1), -13),
     # Two servers at one address.
@@ -209,7 +211,7 @@ REFUSED = [
 
 
 def refusals(ensemble, load):
-    """Everything that is refused, asked of the leader and of a follower."""
+    """Sends every invalid request to the leader and to a follower."""
     before = ensemble.wait("all show one configuration", lambda: members(ensemble))
     leader = ensemble.leader()
     follower = next(identity for identity in ensemble.ids if identity != leader)
@@ -224,7 +226,8 @@ def refusals(ensemble, load):
         raise Unexpected("\n".join(wrong))
     if members(ensemble) != before:
         raise Unexpected(f"what was refused has changed {before} into {members(ensemble)}")
-    # Two that are good: the answer is the configuration, its version the transaction's; a phantom observer harms nobody.
+    # Two valid requests. The response is the configuration, and its version is the transaction's zxid. An observer that
+    # does not exist is harmless.
     for through in (leader, follower):
         err, text = ask(ensemble, through, joining="server.9=0.0.0.0:1:2:observer;0.0.0.0:3")
         if err != OK or "server.9=0.0.0.0:1:2:observer;0.0.0.0:3\n" not in text:

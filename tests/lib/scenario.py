@@ -1,5 +1,5 @@
-"""Runs scenarios: each is a function that does something terrible to an ensemble under load; what must hold afterwards is
-always the same (see load.py and history.py), and is judged here.
+"""Runs scenarios. A scenario is a function that injects faults into an ensemble under load. This module then checks the
+same invariants after each one (see load.py and history.py).
 
     @scenario(size=3, network="namespaces")
     def leader_cut_off(ensemble, load):
@@ -8,11 +8,11 @@ always the same (see load.py and history.py), and is judged here.
 
     sys.exit(run("ensemble", SCENARIOS, __doc__))
 
-Every scenario prints one line that begins with TABLE. A machine that permits no network namespaces says so, loudly, once, and
-runs the rest; with ZOO_NAMESPACES=required that is a failure.
+Every scenario prints one line that begins with TABLE. If the machine forbids network namespaces, the runner prints one
+warning and runs the other scenarios. With ZOO_NAMESPACES=required it fails instead.
 
-With --parallel N so many scenarios run at a time, each in a process of its own, as they mostly wait. They share nothing: each has
-its folders, and ports and subnets are claimed (servers.claim). What one prints comes out when it ends.
+Scenarios mostly wait, so --parallel N runs N of them at a time, in separate processes. They share nothing: each has its
+own folders, and claims its ports and subnets (servers.claim). A scenario's output appears when it ends.
 """
 
 import argparse
@@ -34,11 +34,11 @@ from tests.lib.servers import die_with_parent
 
 
 class Wrong(Exception):
-    """A promise is broken."""
+    """A guarantee is violated."""
 
 
 class Skip(Exception):
-    """This scenario has nothing to do with these kinds, or the machine does not allow it; the message says why."""
+    """The scenario does not apply to these kinds, or the machine cannot run it. The message gives the reason."""
 
 
 @dataclass
@@ -53,9 +53,9 @@ class Scenario:
     config: dict
     quick: bool
     prepare: Callable
-    kinds: tuple                # fixed, instead of those asked for
+    kinds: tuple                # overrides the kinds on the command line
     load: dict
-    start: tuple                # the servers to start with; the others are the scenario's own business
+    start: tuple                # the servers to start first; the scenario starts the others
     initial: tuple              # the members of the first configuration
 
     @property
@@ -65,8 +65,9 @@ class Scenario:
 
 def scenario(into, *, size=3, network="loopback", observers=(), sure_sync=True, sessions_survive=False, config=None, quick=True,
              prepare=None, kinds=None, load=None, start=None, initial=None, name=None):
-    """Puts a function into the list `into`. `sure_sync`: no deposed leader can answer, so a read behind a sync is linearisable.
-    `sessions_survive`: no client may lose its session. `prepare(stack)`: folders for the Ensemble, made before it."""
+    """Adds a function to the list `into`. `sure_sync`: no deposed leader can respond, so a read after a sync is
+    linearizable. `sessions_survive`: no client may lose its session. `prepare(stack)` runs before the Ensemble is
+    created, and returns its data folders."""
     def add(function):
         into.append(Scenario(function, name or function.__name__, size, network, tuple(observers), sure_sync, sessions_survive,
                              dict(config or {}), quick, prepare, kinds, dict(load or {}), start, initial))
@@ -83,7 +84,7 @@ def arguments(about):
     parser.add_argument("--long", action="store_true", help="also those that are left out of the quick set")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--parallel", type=int, default=1, metavar="N", help="so many scenarios at a time")
-    parser.add_argument("--one", metavar="NAME/ROUND", help=argparse.SUPPRESS)       # what --parallel runs
+    parser.add_argument("--one", metavar="NAME/ROUND", help=argparse.SUPPRESS)       # used by --parallel
     parser.add_argument("--keep", action="store_true", help="keep the folders of what failed")
     parser.add_argument("--list", action="store_true")
     return parser
@@ -127,7 +128,7 @@ def run(title, scenarios, about, options=None):
 
 
 def outcomes(title, chosen, kinds, options):
-    """Runs all rounds; the name of each scenario as it ends, and whether it failed."""
+    """Runs all rounds. Yields the name of each finished scenario and whether it failed."""
     due = [(each, round_number) for round_number in range(options.rounds) for each in chosen]
     if options.parallel <= 1:
         for each, round_number in due:
@@ -172,7 +173,7 @@ def run_one(title, each, kinds, seed, keep=False):
                 folders.close()
     except Skip as reason:
         outcome, note = "SKIPPED", str(reason)
-    except Exception as error:  # whatever it was: the others still run
+    except Exception as error:  # after any error, the other scenarios still run
         print(f"WRONG {each.name}, seed {seed}: {error}" if isinstance(error, Wrong) else traceback.format_exc())
         outcome = "FAILED"
     counts = f"{figures['acknowledged writes']} writes acknowledged, {figures['lost']} sessions lost" if figures else ""

@@ -7,13 +7,13 @@
         server.start()                                    # again, on the same port and data
                                                           # leaving the block stops it and removes the data
 
-Both kinds are started from the same zoo.cfg. Keys that Apache reads only as Java system properties
-(jute.maxbuffer, znode.container.checkIntervalMs) are given to it with -D and to ours as zoo.cfg keys.
+Both kinds start from the same zoo.cfg. Apache reads some keys only as Java system properties (jute.maxbuffer,
+znode.container.checkIntervalMs). It gets those with -D, and our server gets them in zoo.cfg.
 
 Environment:
     ZOO_SERVER        the binary of "zoo" (default: target/release/zoo-server of this clone)
     ZOO_APACHE_CP     the class path of "apache" (default: Debian's zookeeper.jar), to compare another release
-    ZOO_TEST_SHARDS   how many shards "zoo" has, where a test does not say (default: what the server does by itself)
+    ZOO_TEST_SHARDS   the number of shards of "zoo", unless a test sets it (default: the server's own choice)
     ZOO_TEST_TMP      where the data folders go (default: the system's temporary folder)
     ZOO_TEST_PORTS    the ports that servers may take, as in 34000-34999 (default: 20001-32000)
 """
@@ -34,7 +34,7 @@ from tests import ROOT
 
 APACHE_CLASS_PATH = "/usr/share/java/zookeeper.jar"
 APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-# A small heap and no second compiler: several servers share a small machine, and starts count.
+# A small heap and only the first JIT compiler: several servers share a small machine, and startup time matters.
 JVM_FLAGS = ["-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
 # Keys that Apache knows only as Java system properties, under exactly these names.
 PROPERTY_ONLY = ("jute.maxbuffer", "znode.container.checkIntervalMs", "znode.container.maxPerMinute",
@@ -42,19 +42,19 @@ PROPERTY_ONLY = ("jute.maxbuffer", "znode.container.checkIntervalMs", "znode.con
 START_SECONDS_MAX = 30.0
 STOP_SECONDS_MAX = 10.0
 
-# Beyond so many the oldest claims are given up: their servers are long gone.
+# Beyond this number the oldest claims are released, because their servers stopped long ago.
 CLAIMS_MAX = 256
 
 _running = []
 _claims = []
-# Children are made by one thread that lives as long as this process: the kernel's "end with your parent"
-# means the thread that forked, and a test's own threads come and go.
+# One long-lived thread starts all children. The kernel sends the parent-death signal when the forking thread exits, and
+# a test's own threads may exit early.
 _spawner = ThreadPoolExecutor(1, thread_name_prefix="spawner")
 
 
 def claim(name):
-    """Whether `name` is this process's alone, among all tests of this machine, until it ends: a server that is down for a moment
-    must find its port free again. (A socket of the abstract name space: nothing is left behind.)"""
+    """Reserves `name` among all tests on this machine until this process exits. Returns False if it is taken. A
+    restarting server must find its port free. The claim is an abstract socket, so it leaves no file."""
     holder = socket.socket(socket.AF_UNIX)
     try:
         holder.bind(f"\0zoo-test-{name}")
@@ -68,7 +68,7 @@ def claim(name):
 
 
 def free_port():
-    """A port of the loopback interface that nobody listens on now, above 20000, outside the ephemeral range, claimed."""
+    """Claims an unused loopback port above 20000 and outside the ephemeral range."""
     first, last = map(int, os.environ.get("ZOO_TEST_PORTS", "20001-32000").split("-"))
     for _ in range(1000):
         port = random.randint(first, last)
@@ -85,7 +85,7 @@ def free_port():
 
 
 def four_letters(host, port, word, timeout=5.0):
-    """What the server answers to a four-letter word, until it closes the connection."""
+    """Sends a four-letter command, and reads the response until the server closes the connection."""
     with socket.create_connection((host, port), timeout=timeout) as sock:
         answer = b""
         try:
@@ -93,12 +93,12 @@ def four_letters(host, port, word, timeout=5.0):
             while chunk := sock.recv(65536):
                 answer += chunk
         except (ConnectionResetError, BrokenPipeError):
-            pass  # it ended the connection without waiting for us to end ours
+            pass  # the server closed the connection before we closed our side
         return answer
 
 
 def zoo_binary():
-    """Of "zoo"."""
+    """Returns the path of our server's binary."""
     return os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
 
 
@@ -133,7 +133,7 @@ class Server:
         keys.update(config or {})
         self.keys = {key: value for key, value in keys.items() if value is not None}
         self.extra_lines = list(extra_lines)
-        self.keeps_config = False       # once written, zoo.cfg is the server's own: reconfigurations change it
+        self.keeps_config = False       # write zoo.cfg only once, because reconfigurations change it
 
     def __enter__(self):
         self.start()
@@ -169,7 +169,7 @@ class Server:
         _running.append(self)
 
     def start(self):
-        """Starts the server and waits until it serves; returns the seconds that took."""
+        """Starts the server and waits until it serves. Returns the elapsed seconds."""
         begin = time.monotonic()
         self.spawn()
         self.wait_serving(START_SECONDS_MAX)
@@ -187,7 +187,7 @@ class Server:
             time.sleep(0.02)  # the polling interval of a bounded wait
 
     def serves(self):
-        """Whether `srvr` (whitelisted by default) is answered as by a server that has loaded its data."""
+        """Returns whether the response to `srvr` (whitelisted by default) shows that the server has loaded its data."""
         try:
             answer = four_letters(self.host, self.port, b"srvr", timeout=2.0)
         except OSError:
@@ -202,7 +202,7 @@ class Server:
         return self.process is not None and self.process.poll() is None
 
     def kill(self):
-        """As by kill -9: nothing is flushed. The data stays, `start` may follow."""
+        """Sends SIGKILL, so nothing is flushed. The data stays, and `start` can be called again."""
         self._end(signal.SIGKILL)
 
     def stop(self):
@@ -226,7 +226,7 @@ class Server:
         return process.returncode, time.monotonic() - begin
 
     def close(self):
-        """Ends the process and removes the folder if it was ours."""
+        """Stops the process, and removes the folder if this object created it."""
         self.kill()
         if self._owns_folder:
             shutil.rmtree(self.folder, ignore_errors=True)
@@ -240,7 +240,7 @@ class Server:
 
 
 def die_with_parent():
-    """For `preexec_fn`: the child ends with the thread that made it."""
+    """For `preexec_fn`: the child dies when the thread that forked it exits."""
     PR_SET_PDEATHSIG = 1
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 

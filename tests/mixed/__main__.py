@@ -1,14 +1,14 @@
-"""Ensembles of Debian's Apache ZooKeeper servers and ours, mixed, under the load of concurrent clients.
+"""Tests mixed ensembles of Debian's Apache ZooKeeper and our server while concurrent clients use them.
 
     tests/py mixed                                   the matrix
     tests/py mixed --only sync --only replacement
-    tests/py mixed --stand-in apache                 Apache plays our part too, to see whether the tests themselves are right
+    tests/py mixed --stand-in apache                 Apache replaces our servers, to validate the tests themselves
     tests/py mixed --long --rounds 20 --parallel 2
     tests/py mixed --list
 
-In the names: A is Apache's, Z is ours, in the order of the server ids; a small letter is an observer. After each scenario the same
-must hold as in tests/py ensemble; above all, every znode with its data, ACLs and all of its stat is the same on all members at
-one zxid, and so is the digest that each server keeps. Each scenario prints its outcome in a line that begins with TABLE.
+Scenario names list the servers in id order: A is Apache's, Z is ours, and lower case is an observer. Each scenario
+checks the same invariants as tests/py ensemble. In particular, all members must have the same tree (data, ACLs, stat)
+and digest at one zxid. Each scenario prints its outcome in a line that begins with TABLE.
 """
 
 import os
@@ -39,12 +39,13 @@ from tests.lib.scenario import Wrong, arguments, run, scenario
 
 SCENARIOS = []
 KINDS = {"A": "apache", "Z": "zoo"}
-# With the factor at -1 Apache's leader sends no DIFF out of its log files: whoever is behind its newest gets a SNAP.
+# With a factor of -1, Apache's leader sends no DIFF from its log files. A learner that lags behind the in-memory commit
+# log gets a SNAP.
 CONFIG = {"extendedTypesEnabled": "true", "znode.container.checkIntervalMs": 500, "snapshotSizeFactor": -1}
 COMMIT_LOG = 2000            # of Apache's leader; more than the load writes while one server starts
 SHORT_MS, LONG_MS = 500, 3_600_000
-# What the logs say: Apache's learner and leader, our learner. (Apache's leader is silent about a TRUNC, our leader about all; with
-# only ours to hear, our learner says it.)
+# Log patterns of Apache's learner, Apache's leader and our learner. Apache's leader does not log a TRUNC, and our
+# leader logs no sync mode. Between two of our servers, the learner's log is used.
 MODES = {"Getting a diff from the leader": "DIFF", "Getting a snapshot from leader": "SNAP",
          "Truncating log to get in sync": "TRUNC", "Sending DIFF zxid": "DIFF", "Sending snapshot last zxid": "SNAP",
          "truncated the log at the leader's request": "TRUNC", 'synchronised_by="SNAP"': "SNAP", 'synchronised_by="DIFF"': "DIFF"}
@@ -53,7 +54,7 @@ SYNC = {"start": (2, 3), "config": {"commitLogCount": COMMIT_LOG}, "load": {"pac
 
 
 def each_of(letters, **more):
-    """The scenario with each of these ensembles."""
+    """Registers the scenario for each of these ensembles."""
     def add(function):
         for word in letters.split():
             kinds = tuple(KINDS[letter.upper()] for letter in word)
@@ -79,7 +80,7 @@ def back(ensemble, load, *ids):
 
 
 def client_of(ensemble, identity, **more):
-    """A session on this member, as soon as it takes one."""
+    """Opens a session on this member as soon as it accepts one."""
     host, port = ensemble.addresses()[identity]
 
     def connected():
@@ -91,7 +92,8 @@ def client_of(ensemble, identity, **more):
 
 
 def fence(client):
-    """From now on this session sees all that was acknowledged before: it has written since (a sync on Apache's leader would not do)."""
+    """Makes this session see all writes acknowledged so far. It writes, because a sync is not enough on Apache's
+    leader."""
     client.create("/fence")
     if (err := client.set("/fence", b"")[0]) != OK:
         raise Wrong(f"writing /fence: error {err}")
@@ -100,7 +102,7 @@ def fence(client):
 # --- every kind of transaction, through every member -----------------------------------------------------
 
 def variety(ensemble):
-    """Every kind of transaction, through each member; what it answers, and watches from one member to another."""
+    """Sends every kind of transaction through each member. Checks the responses, and watches across members."""
     fleeting = []
     for identity in ensemble.running():
         client = client_of(ensemble, identity)
@@ -156,7 +158,7 @@ def transactions(ensemble, identity, client, top):
         (Op.CREATE2, create_body(f"{top}/m/n-", b"", OPEN, 2)), (Op.CREATE, create_body(f"{top}/me", b"", OPEN, 1))]))
     client.ask(Op.MULTI, multi_body([(Op.CREATE, create_body(f"{top}/never", b"", OPEN, 0)), (Op.CHECK, path_version(top, 77))]))
     must(ensemble, None, client.exists(f"{top}/never"), f"{top}: a znode of a multi that failed")
-    # A session that ends takes its ephemerals with it, on every member.
+    # When a session ends, its ephemerals are deleted on every member.
     other = client_of(ensemble, identity)
     other.create(f"{top}/other", b"", 1)
     other.end()
@@ -168,7 +170,7 @@ REQUEST_MAX = 0xfffff        # `jute.maxbuffer` of every server here
 
 
 def filled(op, count, bytes_of_one):
-    """As many of these operations as fit into one request."""
+    """Returns as many of these operations as fit into one request."""
     return [op(number) for number in range(min(count, (REQUEST_MAX - 64) // bytes_of_one))]
 
 
@@ -181,14 +183,14 @@ def largest_records(ensemble, client, top):
     data = b"x" * (REQUEST_MAX - 200)
     ask("a create with much data", Op.CREATE, create_body(f"{top}/data", data, OPEN, 0))
     ask("a set of much data", Op.SET_DATA, set_data_body(f"{top}/data", data, -1))
-    # The comparison of all members reads them in the end.
+    # The final comparison of all members reads them.
     acl = [(READ, "world", "anyone")] + [(READ, "digest", f"u{number}:" + "x" * 1000) for number in range(1000)]
     ask("a create with a long ACL", Op.CREATE, create_body(f"{top}/acl", b"", acl, 0))
     ask("a long ACL", Op.SET_ACL, set_acl_body(f"{top}/data", acl, -1))
     create = create_body(f"{top}/s", b"", OPEN, 2)
     sequential = filled(lambda _: (Op.CREATE, create), 1 << 20, len(create) + 9)
     ask(f"a multi of {len(sequential)} sequential creates", Op.MULTI, multi_body(sequential))
-    # They go again: the comparison of all members reads every znode.
+    # Delete them again, because the comparison of all members reads every znode.
     created = client.children(top)
     while names := [name for name in created if name.startswith("s")]:
         deletes = filled(lambda number: (Op.DELETE, path_version(f"{top}/{names[number]}", -1)), len(names), 60)
@@ -201,12 +203,12 @@ def largest_records(ensemble, client, top):
 
 @each_of("AAZ")
 def largest(ensemble, load):
-    """Our leader writes the largest records of each kind; Apache's followers take them, also from their logs and by a DIFF"""
+    """Our leader writes the largest records of each kind; Apache's followers accept them live, from disk and by DIFF"""
     leads(ensemble, 3)
     client = client_of(ensemble, 3)
     client.create("/largest", b"")
     largest_records(ensemble, client, "/largest")
-    # The end of a session names its ephemerals, as far as Apache's servers take the list.
+    # A closeSession record lists the session's ephemerals, up to the size that Apache's servers accept.
     for kilobytes in (900, 1100, 2100, 5000):
         ending = client_of(ensemble, 3)
         names = [f"/largest/{number}-" + "e" * 60_000 for number in range(kilobytes // 60)]
@@ -230,7 +232,7 @@ def largest(ensemble, load):
     return "Apache's followers took all records"
 
 
-# --- who leads -------------------------------------------------------------------------------------------
+# --- leadership ------------------------------------------------------------------------------------------
 
 @each_of("ZAA AZZ", start=(2, 3))
 @each_of("AAZ ZZA", start=(2, 3), quick=False)
@@ -243,7 +245,7 @@ def lead(ensemble, load):
     ensemble.kill(3)
     load.progress()
     ensemble.kill(1, 2)
-    # 3 has missed what 1 has: the newer history leads, not the greater id.
+    # Server 3 lacks transactions that server 1 has. The newer history wins over the higher id.
     ensemble.spawn([1, 3])
     leads(ensemble, 1)
     load.progress()
@@ -252,22 +254,23 @@ def lead(ensemble, load):
     return f"led by {kind(ensemble, 3)} (by id), by {kind(ensemble, 1)} (by zxid)"
 
 
-# --- how one catches up ------------------------------------------------------------------------------------
+# --- synchronization ---------------------------------------------------------------------------------------
 
 def sync_mode(ensemble, learner, since):
-    """DIFF, TRUNC or SNAP, as the logs of the two tell it; `since`: their lengths before."""
+    """Returns DIFF, TRUNC or SNAP, according to the logs of both servers. `since` holds the earlier lengths of the
+    logs."""
     seen = set()
     for identity in (learner, ensemble.leader()):
         for line in ensemble[identity].log(since[identity]).splitlines():
-            # What a leader says of another learner does not count; of a snapshot it says only from which zxid on.
+            # Ignore the leader's lines about other learners. For a snapshot, it logs only the starting zxid.
             if identity == learner or "peer sid:" not in line or f"peer sid: {learner}" in line:
                 seen.update(mode for words, mode in MODES.items() if words in line)
-    # TRUNC is followed by the DIFF of what came after.
+    # A TRUNC is followed by a DIFF of the later transactions.
     return next((mode for mode in ("TRUNC", "SNAP", "DIFF") if mode in seen), "?")
 
 
 def catch_up(ensemble, load, learner, due):
-    """Starts a server and looks how it gets what it lacks; then once more, to see that its disk has it too."""
+    """Starts a server and checks how it synchronizes. Then restarts it, to check that the result is on its disk."""
     since = {identity: ensemble[identity].log_length() for identity in ensemble.ids}
     ensemble.start([learner])
     load.go_on()
@@ -279,7 +282,7 @@ def catch_up(ensemble, load, learner, due):
 
 
 def write_much(ensemble, identity):
-    """More than a leader keeps for a DIFF: in bytes (64 MiB of ours) and in number (of Apache's)."""
+    """Writes more than a leader keeps for a DIFF. Our limit is 64 MiB, and Apache's is a number of transactions."""
     client = client_of(ensemble, identity)
     client.create("/much", b"")
     for op in ([set_data_body("/much", b"x" * 900_000, -1)] * 80, [set_data_body("/much", b"x", -1)] * (COMMIT_LOG + 200)):
@@ -315,8 +318,8 @@ def sync(ensemble, load):
 
 
 def truncate(ensemble, load):
-    """The leader, 3, logs what no one else gets, dies, and finds another leading when it returns. Nothing may be written in
-    between: across a change of epoch Apache's leader sends no TRUNC, but a SNAP."""
+    """Leader 3 logs a transaction that no follower receives, dies, and returns to a new leader. Nothing may be written
+    in between, because Apache's leader sends SNAP instead of TRUNC across an epoch change."""
     load.hold()
     client = client_of(ensemble, 3)
     client.create("/marker")
@@ -326,7 +329,8 @@ def truncate(ensemble, load):
         marker = b"never acknowledged " + os.urandom(8).hex().encode()
         if proposed_alone(ensemble, marker):
             break
-        # It stepped down before it proposed anything, or a follower had it too: again, with all at one zxid.
+        # The leader stepped down before proposing, or a follower received the proposal. Retry with all members at one
+        # zxid.
         ensemble.kill(*ensemble.ids)
         ensemble.start([2, 3])
         ensemble.start([1])
@@ -343,8 +347,9 @@ def truncate(ensemble, load):
 
 
 def proposed_alone(ensemble, marker):
-    """Kills the followers, 1 and 2, and writes through the leader, 3, before it notices; then kills it. Whether it alone has logged it."""
-    # A session that expires is written too: this one lives long enough.
+    """Kills followers 1 and 2, writes through leader 3 before it notices, and kills it too. Returns whether only the
+    leader has logged the write."""
+    # A session expiry would also be a transaction, so this session has a long timeout.
     client = client_of(ensemble, 3, answer_seconds=1.0, timeout_ms=60_000)
     for identity in (1, 2):
         os.kill(ensemble[identity].pid, signal.SIGKILL)
@@ -374,10 +379,10 @@ def on_disk(folder, marker):
     return False
 
 
-# --- long ends of sessions ------------------------------------------------------------------------------------
+# --- closing large sessions -----------------------------------------------------------------------------------
 
 def open_with_ephemerals(ensemble, identity, path, count, **more):
-    """A session on this member with so many ephemerals below this path."""
+    """Opens a session on this member and creates this many ephemerals below the path."""
     client = client_of(ensemble, identity, **more)
     must(ensemble, OK, client.create(path, b"")[0], f"the error of {path}")
     bodies = [multi_body([(Op.CREATE, create_body(f"{path}/{number}", b"", OPEN, 1)) for number in range(start, start + 1000)])
@@ -389,7 +394,7 @@ def open_with_ephemerals(ensemble, identity, path, count, **more):
 
 @each_of("AZZ ZZa")
 def long_end(ensemble, load):
-    """Our leader ends sessions with 5,000 ephemerals, for clients of every member, while these serve others; and one expires"""
+    """Our leader closes sessions with 5,000 ephemerals on every member and expires one, while others are served"""
     leads(ensemble, max(ensemble.participants))
     for identity in ensemble.ids:
         path = f"/ended-{identity}"
@@ -407,7 +412,7 @@ def long_end(ensemble, load):
     load.progress()
 
 
-# --- deaths and replacements -------------------------------------------------------------------------------
+# --- crashes and replacements ------------------------------------------------------------------------------
 
 @each_of("AZZ AAZ", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
 @each_of("ZAZ ZAA", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000}, quick=False)
@@ -422,7 +427,7 @@ def kill_each(ensemble, load):
 @each_of("AAz ZZa")
 @each_of("AZz AZa", quick=False)
 def observe(ensemble, load):
-    """The observer killed, wiped, killed with a voter: it follows on and serves clients"""
+    """The observer is killed, wiped, and killed with a voter; it keeps following and serving clients"""
     variety(ensemble)
     ensemble.kill(3)
     load.progress()
@@ -457,7 +462,7 @@ def observe_four(ensemble, load):
 def replacement(ensemble, load, kinds, keeps_data=False):
     for kind_of in kinds:
         leader = ensemble.leader()
-        # The leader last, as an operator would: one change of leader instead of three.
+        # Replace the leader last, as an operator would. That causes one leader change instead of three.
         for identity in sorted(ensemble.ids, key=lambda identity: identity == leader):
             ensemble.replace(identity, kind_of, keeps_data)
             load.progress()
@@ -469,7 +474,7 @@ def replacement(ensemble, load, kinds, keeps_data=False):
 
 @each_of("AAA", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
 def rolling_replacement(ensemble, load):
-    """Apache, then ours, then Apache, then ours: each server in turn takes over the data of the one before; no session lost"""
+    """Apache, ours, Apache, ours: each server in turn takes over its predecessor's data; no session is lost"""
     variety(ensemble)
     replacement(ensemble, load, [ensemble.play_as("zoo"), "apache", ensemble.play_as("zoo")], keeps_data=True)
 
@@ -482,7 +487,7 @@ def rolling_replacement_of_five(ensemble, load):
 
 @each_of("ZZZ", sessions_survive=True, load={"leave": 0.0, "session_ms": 15_000})
 def replacement_by_apache(ensemble, load):
-    """Ours, then Apache, then ours: no session lost, although clients need new passwords; those of ours cannot be derived"""
+    """Ours, Apache, ours: no session is lost, although clients need new passwords; ours cannot be derived"""
     for identity in ensemble.ids:
         client = client_of(ensemble, identity)
         guessed = [other for other in ensemble.ids if is_guessed(ensemble, other, client.session)]
@@ -506,13 +511,13 @@ def is_guessed(ensemble, identity, session):
 @each_of("ZZZA AAAZ", start=(1, 2, 3), initial=(1, 2, 3), config=reconfig.CONFIG)
 @each_of("AZAZ ZAZA", start=(1, 2, 3), initial=(1, 2, 3), config=reconfig.CONFIG, quick=False)
 def reconfigured(ensemble, load):
-    """A fourth joins; the leader is removed, then demoted; a follower observes for a while; all restart; the first comes back"""
+    """A fourth joins; the leader is removed, then demoted; a follower observes; all restart; the first rejoins"""
     return reconfig.growing_and_shrinking(ensemble, load)
 
 
 @each_of("AAA ZZZ ZAZ", config=reconfig.CONFIG)
 def reconfiguration_refused(ensemble, load):
-    """What is no configuration, and what is none now: the same errors whoever leads, whoever is asked"""
+    """Invalid and currently impossible configurations get the same errors with any leader and from any member"""
     return reconfig.refusals(ensemble, load)
 
 

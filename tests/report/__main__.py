@@ -1,10 +1,10 @@
-"""`zoo-server bench` against both servers, and its report as a browser shows it.
+"""Runs `zoo-server bench` against both servers, and checks its report in a browser.
 
     tests/py report                     every workload against Apache's server; two runs against ours, the page in Chromium
     tests/py report --screenshot FILE   also a picture of the page, for a person to look at
 
-The page must show a plot for each run with points in it, must not fail at anything, and must not ask anybody for anything: no
-address stands in it, and the browser's own record of its network has no request of the page.
+The page must show a non-empty plot for each run, raise no errors, and be self-contained. It must contain no URL, and
+the browser's network log must show no request from it.
 """
 
 import argparse
@@ -21,11 +21,11 @@ from tests.lib.servers import Server
 BINARY = os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
 WORKLOADS = ["get", "set", "create", "delete", "exists", "children", "mix", "multi", "ephemeral", "session", "watch", "connect"]
 SECONDS_MAX = 120
-# A browser that has nobody to talk to keeps still.
+# These flags turn off the browser's own network traffic.
 BROWSER = ["chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-component-update",
            "--disable-background-networking", "--disable-sync", "--disable-default-apps", "--disable-domain-reliability",
            "--window-size=1280,2600"]
-# A name that would break a page which takes it for markup.
+# This name would break a page that does not escape it.
 NAME = 'ours </script><b onload="x">&amp; 2'
 
 
@@ -36,7 +36,7 @@ def bench(*words):
 
 
 def against_apache():
-    """Each workload, in a closed loop and at a rate; every answer is checked by the tool."""
+    """Runs each workload in a closed loop and at a fixed rate. The load generator checks every response."""
     with Server("apache", {"maxClientCnxns": 0}) as server:
         for workload in WORKLOADS:
             few = ["--hosts", server.address, "--duration", "500ms", "--warm-up", "200ms", "--keys", "300", "--watchers", "20",
@@ -47,7 +47,7 @@ def against_apache():
 
 
 def two_runs(folder):
-    """Two short runs against our server, as files."""
+    """Makes two short runs against our server, and returns their result files."""
     files = [os.path.join(folder, f"{name}.json") for name in ("closed", "paced")]
     with Server("zoo", {"maxClientCnxns": 0}) as server:
         few = ["--hosts", server.address, "--duration", "3s", "--warm-up", "500ms", "--quiet"]
@@ -67,7 +67,7 @@ def two_runs(folder):
 
 
 class Page(html.parser.HTMLParser):
-    """What the tests want to know of a page."""
+    """The parts of a page that the tests check."""
 
     def __init__(self):
         super().__init__()
@@ -99,7 +99,8 @@ def browse(page, folder, *words):
 
 
 def requests_of_page(net_log):
-    """The addresses that the page asked for: Chromium notes the origin of a file's page as "null", and none for its own requests."""
+    """Returns the URLs that the page requested. Chromium logs the origin of a local page as "null", and no origin for
+    its own requests."""
     with open(net_log) as text:
         events = [event.get("params", {}) for event in json.load(text)["events"]]
     return {event["url"] for event in events
@@ -134,7 +135,7 @@ def check_page(page, folder, screenshot):
 
     asked = requests_of_page(net_log)
     assert not asked, f"the page has made requests: {asked}"
-    # And the record would show one.
+    # Check that the network log would show a request.
     stranger = os.path.join(folder, "stranger.html")
     with open(stranger, "w") as text:
         text.write('<img src="http://127.0.0.1:9/x.png">')

@@ -1,7 +1,7 @@
-"""The side-by-side test: the same scenarios against two servers, every answer compared.
+"""Runs the same scenarios against two servers, and compares every response.
 
     tests/py side_by_side                            Apache ZooKeeper (Debian's) against ours
-    tests/py side_by_side --right apache             Apache against Apache: shows that the normalisation holds
+    tests/py side_by_side --right apache             Apache against Apache, to validate the normalization
     tests/py side_by_side --only 'create.*'          some scenarios (`*` stands for anything; may be repeated)
     tests/py side_by_side --only sessions --all      also print accepted differences
     tests/py side_by_side --left zoo --dump --only multi.failures      what one server answers, step by step
@@ -10,14 +10,12 @@
     tests/py side_by_side --left FILE                compare ours with kept traces (no Java needed)
     tests/py side_by_side --list                     the scenarios and their configurations
 
---left and --right (also --ours) take apache, apache@CLASSPATH (another release), zoo, or a file made by
---record. "zoo" is
-`$ZOO_SERVER run zoo.cfg`, by default target/release/zoo-server (tests/lib/servers.py).
-A scenario is a function of scenarios/*.py; world.py tells what it can do and what is normalised.
-accepted.txt holds the accepted differences with their reasons. later.json holds the answers of a later Apache
-release in the steps where it differs from Debian's; a field in which ours answers as that one does passes, and its
-step is counted as such. Exit code 0: nothing else differs,
-and nothing broke. A rule of accepted.txt that no longer matches anything is named (and is an error in a full run).
+--left and --right (also --ours) take apache, apache@CLASSPATH (another release), zoo, or a file from --record. "zoo" is
+`$ZOO_SERVER run zoo.cfg`, by default target/release/zoo-server (tests/lib/servers.py). A scenario is a function in
+scenarios/*.py; world.py describes its API and the normalization. accepted.txt lists the accepted differences with their
+reasons. later.json holds the responses of a later Apache release where they differ from Debian's. A field also passes
+if it matches that release, and such steps are counted separately. Exit code 0 means no other differences and no errors.
+A rule in accepted.txt that matches nothing is reported, and fails a full run.
 """
 
 import argparse
@@ -44,7 +42,7 @@ STEP_CHARS_MAX = 160
 
 
 class Side:
-    """One of the two: a kind of server to start, or kept traces."""
+    """One side of the comparison: a kind of server to start, or recorded traces."""
 
     def __init__(self, what, own_keys=()):
         self.what = what
@@ -65,7 +63,7 @@ class Side:
                 self.failure = f"{self.what} did not start with configuration {config}: {error}"
 
     def run(self, name, function):
-        """The trace of one scenario, and what broke, if something did."""
+        """Returns the trace of one scenario, and the error if it failed."""
         if self.kept is not None:
             trace = self.kept.get(name)
             return (trace, None) if trace is not None else ([], f"{self.what} holds no trace of it")
@@ -88,11 +86,11 @@ class Side:
         if not self.server.alive():
             broke = f"the server ended ({self.server.process.poll()}): {broke}\n{log[-1500:]}"
         elif "panicked at" in log:
-            # A new server for the next scenario: what is left of this one answers nothing worth comparing.
+            # Use a new server for the next scenario, because this one is in an unknown state.
             broke = f"the server panicked: {broke or ''}\n{log[log.index('panicked at') - 80:][:1500]}"
             self.server.kill()
             os.rename(self.server.log_file, self.server.log_file + ".panicked")
-        # Through JSON, so that a trace compares alike whether just made or kept.
+        # Round-trip through JSON, so that fresh and recorded traces compare equal.
         return json.loads(json.dumps(world.trace if world else [])), broke
 
     def stop(self):
@@ -133,7 +131,7 @@ def dump(name, trace, broke):
 
 
 def print_problems(problems):
-    """Differences under their steps; what is left out is counted."""
+    """Prints the differences by step, and the number that it omits."""
     by_step = {}
     for _, difference, note in problems:
         by_step.setdefault(difference.step, []).append((difference, note))

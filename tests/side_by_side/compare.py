@@ -1,4 +1,4 @@
-"""Compares the traces of two servers, step by step and field by field, and knows the accepted differences."""
+"""Compares the traces of two servers by step and field, allowing for the accepted differences."""
 
 import json
 import re
@@ -29,7 +29,7 @@ def differences(scenario, left, right):
 
 def step_differences(scenario, step, left, right):
     if [f["kind"] for f in left] != [f["kind"] for f in right]:
-        # The frames do not line up: field by field would only confuse.
+        # The frames do not line up, so a comparison by field would be misleading.
         return [Difference(scenario, step, "frames", summary(left), summary(right))]
     order = [[(f.get("op") or f.get("type"), f.get("xid")) for f in side] for side in (left, right)]
     if order[0] != order[1]:
@@ -45,7 +45,7 @@ def step_differences(scenario, step, left, right):
 
 
 def summary(frames):
-    """Frames in one line, for a person."""
+    """Formats frames as one readable line."""
     parts = []
     for frame in frames:
         rest = ", ".join(f"{k}={v}" for k, v in frame.items() if k not in ("kind", "len"))
@@ -79,8 +79,8 @@ class Accepted:
 
 
 class Later:
-    """Answers of a later release of Apache ZooKeeper, kept for the steps in which it differs from Debian's
-    3.8.0 (`--record-later`). Where ours answers just as the later release does, that is no fault of ours."""
+    """Responses of a later Apache ZooKeeper release, for the steps where it differs from Debian's 3.8.0
+    (`--record-later`). Our server may respond like either release."""
 
     def __init__(self, file):
         with open(file) as text:

@@ -1,9 +1,9 @@
-"""The configurations in which the scenarios run: zoo.cfg keys over those of tests/lib/servers.py.
+"""The configurations for the scenarios. Their zoo.cfg keys override those of tests/lib/servers.py.
 
-`base` first: most scenarios share it. A configuration of its own is for what a key changes, and for what
-would disturb other scenarios (counts that must start from zero, limits on connections)."""
+Most scenarios share `base`. A scenario gets its own configuration if it tests a key or would disturb other scenarios,
+for example with counters that must start at zero or with connection limits."""
 
-# The digest of "super:secret": base64(sha1("super:secret")), behind the user's name.
+# The user name, followed by the digest of "super:secret": base64(sha1("super:secret")).
 SUPER_DIGEST = "super:lK75jTNcA+U9vtVEw5vB51mj/w4="
 
 BASE = {
@@ -16,7 +16,7 @@ BASE = {
 
 CONFIGS = {
     "base": BASE,
-    # A server that nobody has used: the tree as it is born, exact counts in four-letter words.
+    # An unused server, for the initial tree and for exact counts in four-letter commands.
     "fresh": BASE,
     "extended": {**BASE, "extendedTypesEnabled": "true", "znode.container.checkIntervalMs": 300},
     "quota": {**BASE, "enforceQuota": "true"},

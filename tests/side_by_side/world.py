@@ -1,18 +1,17 @@
-"""What a scenario sees: one server to talk to, and a trace in which every answer is written down with
-times, session ids, passwords and zxids normalised, so that the traces of two servers can be compared.
+"""The API for scenarios: one server, and a trace that records every response. Times, session ids, passwords and zxids
+are normalized, so that the traces of two servers can be compared.
 
-Normalisation:
+Normalization:
   zxids       relative to the server's last zxid at the start of the scenario ("+3"), so the zxids that
               failing writes, createSession and closeSession consume must match too; older ones are "before"
   times       0, or "now" if within an hour of this machine's clock, else the number
   session ids "session(NAME)" of the connection that opened it
-  passwords   "16 bytes", which differ as ours do not follow from the id, "zero", else the bytes
+  passwords   "16 bytes" (the values differ, because ours are not derived from the id), "zero", else the bytes
   children, ephemerals, whoAmI: sorted (the real server gives them in the order of a hash set)
 
-A connection that speaks after another one first sends a `sync` of its own, whose answer is not
-recorded: an operator may spread connections over threads, and a read right behind another
-client's write is a matter of timing then. Events that arrive before that answer stand at the
-beginning of the step, so the steps of two traces always line up.
+When a scenario switches connections, the new connection first sends a `sync`, whose response is not recorded.
+Connections may be on different threads, so a read right after another client's write would otherwise depend on timing.
+Events that arrive before that response go at the start of the step, so the steps of two traces always line up.
 """
 
 import time
@@ -23,7 +22,7 @@ from tests.lib.frames import CLOSED, SILENT, Op
 from tests.lib.servers import four_letters
 
 ANSWER_SECONDS = 6.0         # how long an answer may take before it counts as "silent"
-ANSWER_SECONDS_BROKEN = 0.5  # the same on a connection that has let us wait before
+ANSWER_SECONDS_BROKEN = 0.5  # the same for a connection that has timed out before
 BARRIER_XID = 0x70000000
 
 OP_NAMES = {value: name.lower() for name, value in vars(Op).items() if isinstance(value, int)}
@@ -82,8 +81,7 @@ class World:
         return {name: self.plain(kind, value) for name, kind, value in fields}
 
     def last_zxid(self):
-        """The zxid of the server's last transaction, from `srvr`; asked again if the server had no room for
-        one more connection at that moment."""
+        """Returns the server's last zxid from `srvr`. Retries if the server is at its connection limit."""
         deadline = time.monotonic() + 5.0
         while True:
             answer = four_letters(self.server.host, self.server.port, b"srvr").decode()
@@ -97,7 +95,7 @@ class World:
     # --- connections ---
 
     def socket(self, who):
-        """A TCP connection that has said nothing yet."""
+        """Opens a TCP connection without sending anything."""
         return Connection(self, who)
 
     def connect(self, who, *, like=None, **options):
@@ -107,7 +105,7 @@ class World:
         return connection
 
     def top(self, who="a", **options):
-        """A connection with a new session, and the scenario's own folder made through it."""
+        """Opens a connection with a new session, and creates the scenario's folder through it."""
         connection = self.connect(who, **options)
         connection.create(self.root)
         return connection
@@ -116,8 +114,8 @@ class World:
         return f"{self.root}/{name}"
 
     def four(self, word, shape=None):
-        """Records the answer to a four-letter word: its lines, or what `shape` makes of the text (lines, a
-        group of fields, or several)."""
+        """Records the response to a four-letter command. By default these are its lines; `shape` can convert the text
+        to other lines or to groups of fields."""
         try:
             answer = four_letters(self.server.host, self.server.port, word)
         except OSError as error:
@@ -133,12 +131,12 @@ class World:
         return text
 
     def rebase(self):
-        """Zxids are relative to this moment from now on. Behind requests that are no proper requests, so that
-        the zxids which a server spends on those do not shift everything after them."""
+        """Makes later zxids relative to the current one. Call it after invalid requests, so that the zxids that they
+        consume do not shift the rest of the trace."""
         self.base = self.last_zxid()
 
     def check(self, what, value):
-        """Records a value that a scenario has worked out itself."""
+        """Records a value that the scenario has computed."""
         self.record("check", what, [{"kind": "value", "value": value}])
 
     def poll(self, what, condition, seconds_max=10.0):
@@ -159,8 +157,8 @@ class World:
 
 
 class Connection:
-    """One client connection. Each operation is a step of the trace: the answer, behind the events that came
-    before it. Inside `with connection.batch(...)`, the operations are sent in one piece."""
+    """One client connection. Each operation adds a step to the trace: the events that arrived first, then the response.
+    Inside `with connection.batch(...)`, the operations are sent with one write."""
 
     def __init__(self, world, who):
         self.world = world
@@ -207,7 +205,7 @@ class Connection:
             return {"kind": payload}
         try:
             fields = f.decode_connect(payload)
-        except (f.Short, Exception) as error:  # not a ConnectResponse: that is a finding, not a fault
+        except (f.Short, Exception) as error:  # not a ConnectResponse: record it as a result instead of failing
             return {"kind": "undecodable connect", "error": type(error).__name__, "bytes": repr(payload)}
         values = {name: value for name, _, value in fields}
         session = values["sessionId"]
@@ -253,7 +251,7 @@ class Connection:
                 **self.world.fields(f.decode_body(op, reader))}, xid
 
     def _collect(self, answers, seconds=None):
-        """Frames until `answers` answers have come, or the end."""
+        """Reads frames until `answers` responses have arrived or the connection closes."""
         collected = []
         while answers > 0:
             payload = self._receive(seconds)
@@ -268,8 +266,8 @@ class Connection:
         return collected
 
     def _turn(self):
-        """Waits until this connection sees what others have written (see the top of this file); the events
-        that came meanwhile."""
+        """Waits until this connection sees the writes of the others (see the module docstring). Returns the events that
+        arrived meanwhile."""
         world = self.world
         if world.speaker is self or self.gone or not self.established or self.waiting:
             world.speaker = self
@@ -318,7 +316,7 @@ class Connection:
         self.world.record(self.who, f"{what} [{'; '.join(entry[3] for entry in queue)}]", collected)
 
     def send_raw(self, data, what, waiting=()):
-        """Bytes as they are, with the (xid, op) whose answers are expected later."""
+        """Sends raw bytes, and notes the (xid, op) pairs whose responses are expected later."""
         before = self._turn()
         self.waiting += waiting
         sent = self.sock.send(data)
@@ -342,13 +340,13 @@ class Connection:
         self.world.speaker = self
 
     def drain(self, what="pending events"):
-        """Records the events that are due: those that come before the answer to a sync."""
+        """Records the pending events, which are those that arrive before the response to a sync."""
         self.world.speaker = None
         collected = self._turn()
         self.world.record(self.who, what, collected + ([{"kind": CLOSED}] if self.gone else []))
 
     def events(self, count, what="events", ordered=True, seconds=10.0):
-        """Waits for `count` events that come by themselves."""
+        """Waits for `count` events without sending a request."""
         collected = []
         deadline = time.monotonic() + seconds
         while len(collected) < count:
@@ -371,20 +369,20 @@ class Connection:
             collected.append(self._decode(payload)[0])
 
     def expect_closed(self, what="closed by the server", seconds=4.0, leave_out=None):
-        """Records what comes until the server closes the connection, or that it does not. Answers with the
-        error `leave_out` may come or not."""
+        """Records all frames until the server closes the connection, or records that it stays open. Responses with the
+        error `leave_out` are optional and not recorded."""
         collected = [frame for frame in self._until_closed(seconds) if leave_out is None or frame.get("err") != leave_out]
         self.world.record(self.who, what, collected)
 
     def aftermath(self, seconds=0.3):
-        """Records whether the server closes the connection now, by itself."""
+        """Records whether the server now closes the connection on its own."""
         self.world.record(self.who, "and then", self._until_closed(seconds))
 
     def expect_silent(self, what="nothing comes", seconds=0.3):
         self.world.record(self.who, what, self._until_closed(seconds))
 
     def vanish(self, reset=False):
-        """Closes the socket and leaves the session to the server."""
+        """Closes the socket without closing the session."""
         self.sock.close(reset=reset)
         self.gone = True
         self.world.record(self.who, "vanishes", [])
@@ -399,7 +397,7 @@ class Connection:
         self.gone = True
         self.sock.close()
         if any(other.session == self.session and not other.gone for other in self.world.connections):
-            return  # that one's business
+            return  # the other connection closes the session
         try:
             sock = f.Socket(self.world.server.host, self.world.server.port)
         except OSError:
@@ -410,7 +408,7 @@ class Connection:
         sock.close()
 
     def _say_close(self, sock):
-        """closeSession through this socket; whether it was answered."""
+        """Sends closeSession on this socket. Returns whether the server responded."""
         sock.send(f.frame(f.request(2_000_000, Op.CLOSE_SESSION)))
         answered = False
         deadline = time.monotonic() + 1.5

@@ -3,14 +3,15 @@
     tests/py takeover                                   a quick set: less than a minute
     tests/py takeover --all                             every case with every release
     tests/py takeover --releases 3.6,3.9 --cases torn   these releases, the cases whose names contain this word
-    tests/py takeover --kills 50                        50 more kills at random moments, on folders that grow old
-    tests/py takeover --other 3.9                       another release of Apache instead of ours: a test of these tests
+    tests/py takeover --kills 50                        50 more kills at random times, reusing the folders
+    tests/py takeover --other 3.9                       another Apache release replaces our server, to validate the
+    tests
     tests/py takeover --long                            also a folder with 1,000,000 znodes
 
-For each case and release: Apache makes the folder and is killed. The same release starts on one copy, `zoo-server run zoo.cfg` on
-another. All znodes with data, stat and ACL, the digest, the sessions and the last zxid must be the same, or both must refuse.
-No byte, name, mode or time below the `version-2` that ours was given may change. Ends with 1 if anything differs.
-`ZOO_SERVER` names the binary; tests/py takeover.releases fetches releases of Apache.
+For each case and release, Apache writes the folder and is killed. The same release then starts on one copy, and
+`zoo-server run zoo.cfg` on another. Both must refuse to start, or agree on all znodes (data, stat, ACL), the digest,
+the sessions and the last zxid. Our server must not change any content, name, mode or time below `version-2`. The exit
+code is 1 if anything differs. `ZOO_SERVER` names the binary, and tests/py takeover.releases fetches Apache releases.
 """
 
 import argparse
@@ -31,12 +32,12 @@ from tests.takeover.folders import CASES, busy_again, make_base, without_logs_of
 from tests.takeover.oracle import OWN_FAULT, Refusal, copy_folder, differences, outcome, shown
 
 AT_A_TIME = 2
-# In the quick set with every release; the other quick cases run with the newest one only.
+# The quick set runs these cases with every release, and its other cases only with the newest.
 EVERYWHERE = ("every_kind_of_znode",)
 
 
 class Bases:
-    """The folders as the kill left them, made once for all cases that begin alike."""
+    """Caches the folders as the kill left them, so that cases with the same base share one."""
 
     def __init__(self, place, seed):
         self.place, self.seed, self.made, self.lock = place, seed, {}, threading.Lock()
@@ -85,7 +86,7 @@ def log_on_another_file_system(folder):
 
 
 def judge(case, release, other, made, place):
-    """(result for the table, lines that say what is wrong)."""
+    """Returns (result for the table, lines that describe the failures)."""
     copy = os.path.join(place, "other")
     copy_folder(made, copy)
     with log_on_another_file_system(copy) if case.other_file_system else nullcontext():
@@ -106,7 +107,7 @@ def judge(case, release, other, made, place):
         return f"served {found}, Apache refuses its own folder: {due.reason}", wrong
     lines = differences(due, found)
     if case.loses_deletes and version_of(release) <= (3, 9, 3):
-        # These releases ignore such a create. Ours takes its ACL, as later releases do (ZOOKEEPER-4846).
+        # These releases ignore such a create. Our server applies its ACL, as later releases do (ZOOKEEPER-4846).
         acls = [line for line in lines if ": its ACL is " in line]
         lines = [line for line in lines if line not in acls]
         result += f"; {len(acls)} ACLs differ (ZOOKEEPER-4846)" if acls else ""
@@ -128,7 +129,7 @@ def by_apache(case, release, made, place, repair=None):
 
 
 class Table:
-    """The results, printed as they come and once more at the end."""
+    """Prints each result when it arrives, and all of them again at the end."""
 
     def __init__(self):
         self.lines, self.failed = [], 0
@@ -163,7 +164,7 @@ def discard(place, made, wrong, options):
 
 
 def run_kills(release, bases, options, table):
-    """Kills Apache again and again on one folder; each time both servers must make the same of it."""
+    """Kills Apache repeatedly on one folder. Each time, both servers must recover the same state."""
     case, rng = CASES["killed_under_load"], random.Random(f"{options.seed}/{release}/kills")
     place = os.path.join(bases.place, f"kills-{release}")
     made = os.path.join(place, "made")
@@ -186,7 +187,7 @@ def run_kills(release, bases, options, table):
 
 
 def chosen_cases(options, there):
-    """(case, release), those that share a base beside each other."""
+    """Lists (case, release) pairs, grouped by their base."""
     for release in there:
         for case in sorted(CASES.values(), key=lambda case: (case.base, case.separate_log, str(case.config))):
             wanted = any(word in case.name for word in options.cases.split(",")) if options.cases else (

@@ -1,11 +1,11 @@
-"""The releases of Apache ZooKeeper that lie on this machine, and servers that run on a given folder.
+"""Finds the Apache ZooKeeper releases on this machine, and runs servers on a given folder.
 
     from apache import releases, Host
     releases()                          # {"3.8.0": Release, ...}, oldest first
     host = Host("3.8.0", folder)        # or Host("zoo", folder): data in folder/data; the caller starts and ends it
 
-A release is a folder of jars, <test-env>/apache/<release>/ (see tests/py takeover.releases). Debian's own is always there.
-Debian's jars supply slf4j, snappy, netty and metrics to all of them.
+A release is a folder of jars, <test-env>/apache/<release>/ (see tests/py takeover.releases). Debian's release is always
+available, and its jars supply slf4j, snappy, netty and metrics to all others.
 """
 
 import os
@@ -25,7 +25,7 @@ JVM_FLAGS = ["-Xmx2g", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
 # Sessions must outlive the time between a kill and the moment when both servers have been read.
 CONFIG = {"maxSessionTimeout": 3_600_000, "extendedTypesEnabled": "true", "skipACL": "yes", "preAllocSize": 1024,
           "znode.container.checkIntervalMs": 3_600_000, "maxClientCnxns": 0}
-# On a busy machine Java may need a minute for what takes it a second.
+# On a busy machine, Java may need a minute instead of a second.
 START_SECONDS_MAX = 120.0
 
 
@@ -73,7 +73,7 @@ def main_of(folder):
 
 
 def chosen_releases(words):
-    """The newest patch release of each minor one that is named; all without a word."""
+    """Returns the newest patch release of each named minor release. Without names, selects all."""
     there = releases()
     if not words:
         return list(there)

@@ -1,10 +1,11 @@
-"""Round trip: each release of Apache serves the data that our server exports, and our server takes them over again.
+"""Round trip: each Apache release serves the data that our server exports, and our server imports it again.
 
-    tests/py takeover.export                        every release that is there
+    tests/py takeover.export                        every installed release
     tests/py takeover.export --releases 3.5,3.9     only these
 
-For each release: our server writes under load and is killed. `zoo-server export` makes Apache's folder of it, and the release must have the same
-znodes, sessions and zxid. It goes on under load and is killed, and our server must have the same as it, too. Ends with 1 if anything differs.
+For each release, our server is killed under load, and `zoo-server export` converts its data. The release must recover
+the same znodes, sessions and zxid. It is then killed under load too, and our server must recover the same state as the
+release. The exit code is 1 if anything differs.
 """
 
 import argparse
@@ -36,7 +37,7 @@ def work_and_kill(kind, folder, work):
 
 
 def compare(folder, first, other):
-    """What two servers make of copies of a folder: the outcome of the first, and the differences."""
+    """Starts two servers on copies of a folder. Returns the first server's outcome, and the differences."""
     found = []
     for number, kind in enumerate((first, other)):
         copy_folder(folder, f"{folder}-{kind}-{number}")
@@ -45,7 +46,7 @@ def compare(folder, first, other):
 
 
 def round_trip(release, place):
-    """(what was compared, its outcome, differences) for the way there, and for the way back."""
+    """Returns (what was compared, its outcome, differences) for the export and for the import."""
     rng, folder = random.Random(release), os.path.join(place, release)
     os.makedirs(os.path.join(folder, "data"))
 

@@ -1,10 +1,10 @@
-"""Real data folders, made by a given release of Apache ZooKeeper, and the ways in which they get damaged.
+"""Creates real data folders with a given Apache ZooKeeper release, and damages them in various ways.
 
     from folders import CASES, Made
     made = CASES["torn_tail"].make(release, folder, random.Random(7))       # folder/data/version-2, perhaps folder/log/version-2
 
-Each case begins with a server that is killed with SIGKILL while sessions are alive: `quiet` after one znode of every kind, `busy`
-under load. Most cases then change the files.
+Each case starts by killing a server with live sessions (SIGKILL). `quiet` kills it after creating one znode of every
+kind, and `busy` kills it under load. Most cases then change the files.
 """
 
 import os
@@ -35,11 +35,11 @@ from tests.lib.frames import (
 from tests.takeover.apache import START_SECONDS_MAX, Host, version_of
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
-# Apart by far more than the time between two starts, so that a lost timeout is seen.
+# The timeouts differ by far more than the time between two starts, so that a lost timeout is detected.
 TIMEOUTS_MS = [300_000, 900_000, 1_800_000, 3_600_000]
 NOBODY, SOMEBODY = 65534, 12345
 LOG_HEADER = 16
-OWN_RANGE = 300             # znodes that a writer works on by name
+OWN_RANGE = 300             # the number of znode names that a writer uses
 WRITERS = 4
 LOAD_SECONDS_MAX = 30.0
 
@@ -52,8 +52,8 @@ class Case:
     base: str = "busy"
     config: dict = field(default_factory=dict)
     user: int = None
-    may_refuse: bool = False        # the case damages what Apache goes on without: a refusal in clear words is right, too
-    repair: Callable = None         # Apache refuses the folder, ours need not: then it shows what Apache shows after this repair
+    may_refuse: bool = False        # Apache ignores this damage; a clear refusal also passes
+    repair: Callable = None         # only Apache refuses the folder; ours may match Apache after this repair
     loses_deletes: bool = False     # so a later create can meet a znode that still exists: see `judge`
     since: tuple = (3, 4)
     quick: bool = True
@@ -104,7 +104,7 @@ def busy(release, folder, config, rng):
 
 
 def busy_again(release, folder, config, rng):
-    """One more kill, on the folder that a former one has left."""
+    """Kills the server again, on the folder from an earlier kill."""
     with_server(release, folder, {"snapCount": 500} | config, lambda host: under_load(host, rng, 4000))
 
 
@@ -174,7 +174,7 @@ def every_kind(host, release):
 
 
 def _gone_parents(client):
-    """cversion and pzxid tell of children that are no more."""
+    """Creates parents whose cversion and pzxid reflect deleted children."""
     for _ in range(2):
         for path in ("/k/gone", "/k/gone/parent", "/k/gone/parent/child"):
             client.create(path)
@@ -218,8 +218,8 @@ def _containers_and_ttls(client):
 # --- load ----------------------------------------------------------------------------------------------------
 
 def under_load(host, rng, answers_max):
-    """Writers with pipelined requests, multis and sessions that come and go. The server is killed while they write, after a random
-    number of answers: a busy machine makes the same folders as an idle one."""
+    """Runs writers with pipelined requests, multis and session churn. The server is killed after a random number of
+    responses, not after a time, so that busy and idle machines produce the same folders."""
     answered = [0] * WRITERS
     threads = [threading.Thread(target=write_until_gone, args=(host, number, rng.randrange(1 << 32), answered)) for number in range(WRITERS)]
     for thread in threads:
@@ -308,7 +308,7 @@ def overwrite(path, at, data):
 
 
 def drop_logs_after(folder, path):
-    """So that this is the last one."""
+    """Deletes the later logs, so that this one is the last."""
     for later in files(folder, "log")[files(folder, "log").index(path) + 1:]:
         os.remove(later)
 
@@ -317,7 +317,7 @@ def drop_logs_after(folder, path):
 
 @case(base="quiet")
 def every_kind_of_znode(folder, rng):
-    """Every kind of znode, session and transaction; killed at rest"""
+    """Every kind of znode, session and transaction; killed while idle"""
 
 
 @case()
@@ -421,7 +421,7 @@ def give_to_nobody(folder):
 
 @case(repair=remove_last_log)
 def empty_last_log(folder, rng):
-    """The last log has no byte"""
+    """The last log is empty"""
     newest = int(last_with_records(folder).rsplit(".", 1)[1], 16) + 100_000
     open(os.path.join(version_2(folder, "log"), f"log.{newest:x}"), "wb").close()
 
@@ -438,28 +438,28 @@ def last_log_has_only_its_header(folder, rng):
 
 @case(may_refuse=True)
 def snapshot_without_logs(folder, rng):
-    """Snapshots taken under load, and not one log"""
+    """Snapshots taken under load, and no log"""
     for path in files(folder, "log"):
         os.remove(path)
 
 
 @case(base="quiet")
 def logs_without_snapshot(folder, rng):
-    """Logs, and not one snapshot"""
+    """Logs, and no snapshot"""
     for path in files(folder, "snapshot"):
         os.remove(path)
 
 
 @case()
 def newest_snapshot_cut(folder, rng):
-    """The newest snapshot ends in its middle: the one before it counts"""
+    """The newest snapshot is truncated, so the previous one is used"""
     path = files(folder, "snapshot")[-1]
     os.truncate(path, os.path.getsize(path) // 2)
 
 
 @case(may_refuse=True, loses_deletes=True, quick=False)
 def missing_log(folder, rng):
-    """The log after the only snapshot is missing, later ones are there"""
+    """The log after the only snapshot is missing, but later logs exist"""
     snapshots = files(folder, "snapshot")
     kept = snapshots[len(snapshots) // 2]
     for path in set(snapshots) - {kept}:
@@ -520,7 +520,7 @@ def give(place, owner, folder_mode, file_mode):
 
 
 def without_logs_of_the_server(folder):
-    """What the making left beside the data."""
+    """Removes the output that the creating server left next to the data."""
     for name in ("log.txt", "zoo.cfg"):
         path = os.path.join(folder, name)
         if os.path.exists(path):

@@ -1,9 +1,9 @@
-"""What a server makes of a data folder: starts it on a copy, reads everything that a client or an operator can see, compares.
+"""Starts servers on copies of a data folder, and compares everything that clients and operators can see.
 
     tests/takeover/oracle.py FOLDER --first 3.8.0 --other zoo       # FOLDER has data/version-2, and log/version-2 if that is apart
 
-`outcome` gives a State, or a Refusal if the server does not start. The last zxid and the sessions are read before the reader's own
-session exists. The folder's sessions must live long enough for that: an expired one is a new transaction.
+`outcome` returns a State, or a Refusal if the server does not start. It reads the last zxid and the sessions before it
+opens its own session. The folder's sessions must live until then, because an expiry is a new transaction.
 """
 
 import argparse
@@ -24,11 +24,12 @@ from tests.lib.servers import four_letters
 from tests.takeover.apache import CONFIG, START_SECONDS_MAX, Host, releases
 
 READER_SESSION_MS = 600_000
-# A restarted server gives every session its whole timeout again, rounded up to a tick.
+# A restarted server restarts every session timeout, rounded up to a tick.
 EXPIRY_TOLERANCE_S = 8.0
 RECONNECTS = 3
 DIFFERENCES_MAX = 8
-# ZOOKEEPER-3306: a snapshot may name an access control list that its table does not have yet. Apache's server cannot read it again.
+# ZOOKEEPER-3306: a snapshot may refer to an ACL that is missing from its ACL table. Apache's server cannot load such a
+# snapshot.
 OWN_FAULT = "Failed to fetch acls for"
 
 
@@ -46,21 +47,22 @@ class State:
     ephemerals: dict        # session to its paths, as `dump` has them
     tree: dict              # path to (data, stat)
     acls: dict              # path to the bytes of its ACL
-    reconnects: dict        # session to whether a client that knows Apache's password gets it back
-    start_seconds: float    # the sessions' time runs since some moment of the start
-    digest: str             # of the tree, from `hash`: it also covers the hidden owners of container and TTL znodes. None before 3.6.
+    reconnects: dict        # session to whether Apache's password resumes it
+    start_seconds: float    # the session timeouts restart at some point during startup
+    # From `hash`; it also covers the hidden owners of container and TTL znodes (None before 3.6).
+    digest: str
 
     def __str__(self):
         return f"{len(self.tree)} znodes, {len(self.sessions)} sessions, zxid {self.zxid:#x}"
 
 
 def copy_folder(source, target):
-    """With owners, modes and times; holes stay holes."""
+    """Copies a folder with its owners, modes and times. Sparse files stay sparse."""
     subprocess.run(["cp", "-a", "--sparse=always", "--reflink=auto", source, target], check=True)
 
 
 def outcome(kind, folder, config=None, *, user=None, seconds_max=START_SECONDS_MAX):
-    """Starts `kind` ("zoo" or a release) on `folder` itself, reads everything, and ends it."""
+    """Starts `kind` ("zoo" or a release) directly on `folder`, reads everything, and stops it."""
     host = Host(kind, folder, config, user=user)
     try:
         begin = time.monotonic()
@@ -69,7 +71,7 @@ def outcome(kind, folder, config=None, *, user=None, seconds_max=START_SECONDS_M
             host.wait_serving(seconds_max)
         except RuntimeError:
             if host.alive():
-                raise  # it neither serves nor gives up: that is no refusal
+                raise  # a server that neither serves nor exits has not refused
             log = host.log_tail(200_000)
             return Refusal(last_error(log), log[-4000:])
         return read_state(host, begin)
@@ -84,7 +86,7 @@ def outcome(kind, folder, config=None, *, user=None, seconds_max=START_SECONDS_M
 
 
 def last_error(log):
-    """What ours says last of all, Apache's innermost exception, or the last line that reports an error."""
+    """Returns our server's last message, Apache's innermost exception, or the last line that reports an error."""
     log = log.partition("exiting abnormally")[2] or log
     if ours := re.search(r"^zoo-server: (.+)$", log, re.M):
         return ours[1][:300]
@@ -127,7 +129,7 @@ def read_dump(text):
 
 
 def reconnects(host, session):
-    """Whether the session can be taken up again, as its client would after the restart."""
+    """Returns whether a client can resume the session after the restart."""
     signed = session - (1 << 64) if session >> 63 else session
     try:
         Client(host.host, host.port, session=signed, password=session_password(signed), timeout_ms=READER_SESSION_MS).drop()
@@ -137,7 +139,7 @@ def reconnects(host, session):
 
 
 def read_digest(host, client):
-    """Servers keep the digest of every 128th zxid: requests that fail use up the zxids before it."""
+    """Servers record the digest at every 128th zxid. Failing requests consume the zxids up to the next one."""
     if host.release and host.release.version < (3, 6):
         return None
     zxid, error, _ = client.ask(Op.DELETE, path_version("/no-such-znode", -1))
@@ -150,7 +152,7 @@ def read_digest(host, client):
 
 
 def differences(first, other):
-    """Lines that say what differs between two outcomes; empty if nothing does. Refusals differ in their words, which does not count."""
+    """Describes the differences between two outcomes, one per line. The wording of refusals is not compared."""
     if isinstance(first, Refusal) or isinstance(other, Refusal):
         if isinstance(first, Refusal) and isinstance(other, Refusal):
             return []
@@ -166,7 +168,7 @@ def differences(first, other):
 
 def _of_sessions(first, other):
     lines = []
-    # All sessions of one server began to count down at one moment of its start: the median tells how far the two moments are apart.
+    # Each server restarts all session timeouts at the same time. The median gives the offset between the two servers.
     both = set(first.sessions) & set(other.sessions)
     apart = statistics.median([first.sessions[session] - other.sessions[session] for session in both] or [0.0])
     if abs(apart) > max(first.start_seconds, other.start_seconds) + EXPIRY_TOLERANCE_S:

@@ -4,7 +4,8 @@
     tests/py takeover.releases --fetch         fetches what is missing: 200 to 450 MB each, one at a time; only the jars are kept
     tests/py takeover.releases --fetch 3.6.2   only this one
 
-The jars lie in <test-env>/apache/<release>/ (`ZOO_TEST_ENV`, default target/test-env). Debian's package `libzookeeper-java` has one more.
+The jars are stored in <test-env>/apache/<release>/ (`ZOO_TEST_ENV`, default target/test-env). Debian's package
+`libzookeeper-java` provides one more release.
 """
 
 import argparse
@@ -26,13 +27,14 @@ SOURCES = {
     "3.7.1": "apache-flink-libraries==1.18.1",
     "3.9.3": "pyspark==4.0.1",
 }
-# Flink's jars have everything in packages of their own; newer ones are part of a large jar. Only 3.6 needs commons-lang 2; Debian has all other jars that a server needs.
+# Flink's jars relocate all classes into their own packages, and newer ones are part of a large jar. Only 3.6 needs
+# commons-lang 2. Debian has all other jars that a server needs.
 WANTED = re.compile(r"(?:.*/)?((?:zookeeper|zookeeper-jute|flink-shaded-zookeeper|commons-lang|flink-dist)-\d[\d.]*\.jar)")
 FLINK_PACKAGE = "org.apache.flink.shaded.zookeeper3"
 
 
 def only_zookeeper(release, jars):
-    """Flink's jars: one with ZooKeeper remains, and the name of the class that starts it."""
+    """Reduces Flink's jars to one jar with ZooKeeper, and records the name of its main class."""
     (large,) = (os.path.join(jars, name) for name in os.listdir(jars) if name.startswith("flink-dist-"))
     small = os.path.join(jars, f"flink-shaded-zookeeper-{release}.jar")
     if not os.path.exists(small):

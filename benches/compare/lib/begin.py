@@ -1,4 +1,4 @@
-"""What the tools here do before they measure."""
+"""Common setup of the benchmark tools."""
 
 import os
 import signal
@@ -10,8 +10,8 @@ from tests.lib.bench_binary import bench_binary
 
 
 def set_up(is_wanted):
-    """What is missing is installed, and all is built, so that nothing has to be while something is measured; not with `--no-set-up`."""
-    # Whoever ends us by SIGTERM has the servers ended and their data removed, too.
+    """Installs and builds everything before the measurements start, unless `--no-set-up` is given."""
+    # Stop the servers and remove their data on SIGTERM too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     if not is_wanted:
         return
@@ -19,5 +19,5 @@ def set_up(is_wanted):
     if "ZOO_SERVER" not in os.environ:
         subprocess.run(["cargo", "build", "--release", "-q"], check=True, cwd=ROOT)
     bench_binary("generator", "ZOO_RESPONDER")
-    # What was built would go to the disk some minutes later, in the middle of a measurement.
+    # Otherwise the kernel would write the build output to disk minutes later, during a measurement.
     os.sync()

@@ -1,7 +1,7 @@
-"""The device's own latency: fio writes 4 KiB and makes it durable, one at a time, where the servers have their data.
+"""Measures the latency of the servers' disk with fio: durable writes of 4 KiB, one at a time.
 
-Both ways that a log can do it are measured, into blocks that were written before: a write and an fdatasync, and a write
-through (DSYNC). The quicker of the two is the limit.
+It measures both methods that a log can use, on previously written blocks: write plus fdatasync, and write-through
+(DSYNC). The faster one is the limit.
 """
 
 import json
@@ -43,7 +43,7 @@ def _run(file, seconds, words):
 
 @contextmanager
 def _scratch(folder):
-    """A file that is gone behind the block."""
+    """A temporary file that is deleted when the block ends."""
     file = os.path.join(folder, "fio.dat")
     try:
         yield file
@@ -53,7 +53,7 @@ def _scratch(folder):
 
 
 def write_and_sync_us(folder, seconds):
-    """Median of one durable write of 4 KiB, in microseconds, by the way it was done."""
+    """Returns the median time of a durable 4 KiB write for each method, in microseconds."""
     with _scratch(folder) as file:
         medians = {}
         for way, words in WAYS.items():
@@ -66,9 +66,9 @@ def write_and_sync_us(folder, seconds):
 
 
 def waits_us(folder, seconds, per_second):
-    """What it costs to wait for the device alone, in microseconds: fio makes `per_second` writes of 4 KiB durable, one at a time,
-    and somebody comes at any moment and waits for the one under way. One in a hundred waits longer than the first figure, one
-    in a thousand longer than the second."""
+    """Estimates how long a client waits for the device alone. fio makes `per_second` durable writes of 4 KiB, one at a
+    time. A client arrives at a random time and waits for the write in progress. Returns the 99th and 99.9th percentiles
+    in microseconds."""
     with _scratch(folder) as file:
         job = _run(file, seconds, [*WAYS["write + fdatasync"], f"--rate_iops={per_second}"])
     times = {}
@@ -79,7 +79,8 @@ def waits_us(folder, seconds, per_second):
 
 
 def _waited_longer_us(times, in_all):
-    """The wait that is exceeded by whoever comes within `in_all` microseconds of the run. `times`: how often each duration was seen."""
+    """Returns the wait that arrivals exceed during a total of `in_all` microseconds of the run. `times` maps each write
+    duration to its count."""
     low, high = 0.0, max(times)
     while high - low > 1:
         middle = (low + high) / 2

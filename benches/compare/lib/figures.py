@@ -5,7 +5,7 @@ from collections import defaultdict
 
 
 class Samples:
-    """What was measured, by name and side, a value a round."""
+    """Measurements by name and side, with one value per round."""
 
     def __init__(self):
         self.of = defaultdict(lambda: defaultdict(list))
@@ -27,7 +27,7 @@ class Samples:
         return self.median(name, of) / self.median(name, over)
 
     def ratio_spread(self, name, over="apache", of="zoo"):
-        """The least and the greatest ratio of one round."""
+        """The lowest and highest ratio of a single round."""
         pairs = [one / other for one, other in zip(self.of[name][of], self.of[name][over])]
         return min(pairs), max(pairs)
 
@@ -36,7 +36,7 @@ class Samples:
 
 
 def number(value):
-    """Three significant figures, thousands set off: 1,380,000; 23.4; 0.0512."""
+    """Formats three significant digits with thousands separators: 1,380,000; 23.4; 0.0512."""
     if value == 0:
         return "0"
     if abs(value) >= 1000:
@@ -46,7 +46,7 @@ def number(value):
 
 
 def with_unit(value, unit):
-    """A figure as a reader likes it: microseconds become milliseconds, bytes become MiB."""
+    """Formats a figure with a readable unit: microseconds become milliseconds, and bytes become MiB."""
     if unit == "us":
         return (
             f"{number(value)} µs"

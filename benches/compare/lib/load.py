@@ -5,8 +5,8 @@
     result = load.run("get", ["127.0.0.1:2181"], name="reads apache 1", connections=32, outstanding=32)
     result["per_second"], result["latency_us"]["p99"], result["timeline"]
 
-Options are those of the command, with `_` for `-`; True is a switch. A run with errors or wrong answers is `Failed`,
-unless `tolerant=True`, for work in which errors are part of what is measured.
+The options are those of the command, with `_` for `-`. True sets a flag. A run with errors or wrong responses raises
+`Failed`, unless `tolerant=True`. Use that if errors are part of the measurement.
 """
 
 import json
@@ -22,17 +22,17 @@ PATIENCE_SECONDS = 600
 
 
 class Failed(Exception):
-    """The load could not do what was asked; the message has its words."""
+    """The load generator failed. The message contains its output."""
 
 
 class Running:
-    """A load that goes on in the background."""
+    """A load that runs in the background."""
 
     def __init__(self, process, file, name):
         self.process, self.file, self.name = process, file, name
 
     def result(self, tolerant=False):
-        """Waits for its end."""
+        """Waits for the load to finish, and returns its result."""
         try:
             out, _ = self.process.communicate(timeout=PATIENCE_SECONDS)
         except subprocess.TimeoutExpired:
@@ -53,7 +53,7 @@ class Running:
 
 
 def results_of(loads):
-    """Of several loads; if one fails the others are stopped."""
+    """Returns the results of several loads. If one fails, stops the others."""
     try:
         return [running.result() for running in loads]
     finally:
@@ -65,7 +65,7 @@ def results_of(loads):
 class Load:
     def __init__(self, binary, folder):
         self.binary, self.folder = binary, folder
-        self.files = []  # of the runs that came to an end, for the report
+        self.files = []  # results of the finished runs, for the report
         os.makedirs(folder, exist_ok=True)
 
     def start(self, work, hosts, *, name, **options):
@@ -117,7 +117,7 @@ class Load:
 
     def prepare(self, hosts, *, keys, data=100):
         """Makes the znodes, and leaves them there for runs with `reuse`."""
-        # The servers answer to many creates at once; how many does not matter here.
+        # Pipeline many creates. The exact number does not matter here.
         command = [
             self.binary,
             "bench",
@@ -151,7 +151,7 @@ class Load:
             raise Failed(f"making {keys} znodes: exit code {done.returncode}\n{done.stdout[-1500:]}{done.stderr[-1500:]}")
 
     def report(self, target, files=None):
-        """One HTML page over the runs."""
+        """Writes one HTML report for all runs."""
         files = [file for file in (files or self.files) if os.path.exists(file)]
         if not files:
             return None

@@ -1,4 +1,4 @@
-"""What the figures were measured on, as they mean little without it."""
+"""Describes the machine, because the figures mean little without it."""
 
 import os
 import platform
@@ -9,7 +9,7 @@ from tests import ROOT
 
 
 def _said(*command):
-    """What a command prints, or "" where it is missing or fails."""
+    """Returns a command's output, or "" if it is missing or fails."""
     try:
         return subprocess.run(command, capture_output=True, text=True, timeout=20, check=True).stdout.strip()
     except (OSError, subprocess.SubprocessError):
@@ -48,7 +48,7 @@ def _disk(folder):
 
 
 def describe(folder, server_binary):
-    """All that is known, as a dictionary for the JSON."""
+    """Returns all known facts, as a dictionary for the JSON output."""
     return {
         "processor": _processor(),
         "cores": len(os.sched_getaffinity(0)),
@@ -68,7 +68,7 @@ def describe(folder, server_binary):
 
 
 def _apache():
-    """The version: of Debian's package, or of what the tests were told to start in its place."""
+    """Returns the version of Debian's package, or of the release that was selected instead."""
     if class_path := os.environ.get("ZOO_APACHE_CP"):
         told = _said("java", "-cp", class_path, "org.apache.zookeeper.version.VersionInfoMain")
         return (re.search(r"version (\S+?),?\s", told) or ["", ""])[1].split("-")[0]
@@ -84,7 +84,7 @@ def _java():
 
 
 def in_words(machine):
-    """The same in a sentence."""
+    """Returns the same facts as a sentence."""
     disk = machine["disk"]
     virtual = "a virtual machine" if machine["virtual"] not in ("no", "none") else "a machine"
     ahead = "; servers and load with real-time priority" if machine["is_ahead_of_others"] else ""

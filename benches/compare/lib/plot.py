@@ -1,4 +1,4 @@
-"""Line plots as SVG, and a page of them that asks nobody for anything."""
+"""Line plots as SVG, and a self-contained HTML page for them."""
 
 import html
 import math
@@ -27,7 +27,7 @@ def _decades(low, high):
 
 
 def lines(title, x_label, y_label, series):
-    """A plot with both axes logarithmic. `series`: name to [(x, y)]; what is not above zero is left out."""
+    """Draws a log-log plot. `series` maps each name to [(x, y)]. Points that are not positive are omitted."""
     series = {name: [(x, y) for x, y in points if x > 0 and y > 0] for name, points in series.items()}
     points = [point for of in series.values() for point in of]
     if not points:

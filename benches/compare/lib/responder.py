@@ -1,7 +1,7 @@
-"""What latency costs here without a server: answers from templates, by the responder of `benches/generator`.
+"""Measures baseline latency with the responder of `benches/generator`, which answers from templates.
 
-A fixed rate's percentiles are made of what the server does and of what the machine does to any process: cores that the
-host takes away, threads that wait for one. The same load against a server that does nothing shows the second part.
+Latency at a fixed rate comes partly from the server and partly from the machine: CPU steal and scheduling delays. The
+same load against a server that does nothing shows the machine's part.
 """
 
 import os
@@ -12,8 +12,9 @@ from tests.lib.bench_binary import bench_binary
 
 
 class Responder:
-    """Answers while the block runs, at `hosts`. With a folder it makes writes durable in there first: 4 KiB and a sync, by the thread
-    that answers; no server can do less. `apart`: by a thread of its own; no server can do less that goes on with reads meanwhile."""
+    """Responds at `hosts` while the block runs. With a folder, the responding thread first writes and syncs 4 KiB for
+    writes, which is the minimum for any server. With `apart`, a separate thread does that, which is the minimum for a
+    server that keeps serving reads."""
 
     def __init__(self, folder=None, apart=False):
         self.log = folder and os.path.join(folder, "responder.log")

@@ -1,4 +1,4 @@
-"""The rows of the table: what is measured, what is wanted of it, and how the figures are judged.
+"""The rows of the table: their measurements, targets and verdicts.
 
 A row is measured by a *stage* (see stages.py), which puts its figures into `Samples` under the names used here.
 """
@@ -27,7 +27,7 @@ class Verdict:
 
 @dataclass
 class Row:
-    """`judge` makes the lines from the figures; it is called only when they are there."""
+    """`judge` builds the table lines from the figures. It is called only if the figures exist."""
 
     name: str
     stage: str
@@ -44,7 +44,7 @@ def _between(samples, name, unit, side):
 
 
 def _with_spread(told, shown, ends):
-    """A ratio, and the least and the greatest of a round."""
+    """Formats a ratio, with the lowest and highest ratio of a round."""
     least, greatest = (shown.format(end).removesuffix(" ×") for end in ends)
     return told if least == greatest else f"{told} ({least} to {greatest})"
 
@@ -55,7 +55,8 @@ def _spread(samples, name, unit):
 
 
 def _against_apache(unit, shown, wanted, is_met):
-    """Ours divided by Apache's: how that is shown, what is wanted of it in words, and whether it is met."""
+    """Divides our figure by Apache's. Returns the formatted ratio, the target as text, and whether the target is
+    met."""
 
     def judge(row, samples):
         if not samples.has(row.name, "apache", "zoo"):
@@ -78,7 +79,7 @@ def at_most(part, words, unit):
 
 
 def fixed_rate(part, words):
-    """As `at_most`; and how much of ours a server that does nothing would take, too."""
+    """Like `at_most`, but also shows the latency of a server that does nothing."""
     judge_ratio = at_most(part, words, "us")
 
     def judge(row, samples):
@@ -121,7 +122,7 @@ def lone(row, samples):
 
 
 def sweep(row, samples):
-    """The point at which ours is least ahead."""
+    """Reports the point with our smallest lead."""
     points = [
         (work, clients)
         for work in ("get", "set")
@@ -147,7 +148,7 @@ def sweep(row, samples):
 
 
 def snapshot(row, samples):
-    """Ours with a snapshot under way against ours without."""
+    """Compares our server with and without a running snapshot."""
     if not samples.has("snapshot with", "zoo") or not samples.has("snapshot without", "zoo"):
         return []
 
@@ -178,7 +179,7 @@ def snapshot(row, samples):
 
 
 def takeover(row, samples):
-    """The first start against Apache's restart, and its peak memory against a later start of ours at rest."""
+    """Compares our first start with Apache's restart, and its peak memory with that of a later, idle start."""
     if not samples.has("import memory", "zoo", "serving"):
         return []
     peak, serving = (samples.median("import memory", side) for side in ("zoo", "serving"))

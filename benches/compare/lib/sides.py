@@ -6,9 +6,9 @@
         server.resident_bytes()
         server.kill(); server.start(); server.first_read()
 
-Both kinds get the same zoo.cfg: defaults, except for ports and folders, that four-letter words are allowed and that
-connections from one address are not counted. So every write is synced to the disk before it is acknowledged
-(`forceSync` is left at yes), and a snapshot comes after snapCount = 100,000 writes at the latest.
+Both kinds get the same zoo.cfg. It sets ports and folders, allows four-letter commands, and removes the connection
+limit per address. Everything else is the default: each write is synced before it is acknowledged (`forceSync`), and a
+snapshot starts after at most snapCount = 100,000 writes.
 """
 
 import os
@@ -26,11 +26,10 @@ from tests.lib.servers import zoo_binary as server_binary  # noqa: F401
 
 os.environ.setdefault("ZOO_TEST_TMP", os.path.join(ROOT, "target", "compare", "data"))
 os.makedirs(os.environ["ZOO_TEST_TMP"], exist_ok=True)
-# A setting of the tests that would change one of the two only.
+# This test setting would affect only one of the two servers.
 os.environ.pop("ZOO_TEST_SHARDS", None)
 
-# As an operator of a server with a million znodes would set them. The collector and compilers are the virtual machine's
-# own choice.
+# Typical settings for a server with a million znodes. The JVM chooses its garbage collector and compilers.
 HEAP = ["-Xms1g", "-Xmx4g"]
 QUIET = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 START_SECONDS_MAX = 180.0
@@ -41,14 +40,14 @@ KINDS = ("apache", "zoo")
 
 
 def resident_bytes(pid):
-    """Physical memory of a process, and the most that it ever was."""
+    """Returns the current and the peak resident memory of a process."""
     with open(f"/proc/{pid}/status") as file:
         told = dict(line.split(":", 1) for line in file if ":" in line)
     return int(told["VmRSS"].split()[0]) << 10, int(told["VmHWM"].split()[0]) << 10
 
 
 class One:
-    """A server alone."""
+    """A standalone server."""
 
     def __init__(self, kind, config=None, heap=HEAP):
         self.kind = kind
@@ -75,7 +74,7 @@ class One:
         self.server.wait_serving(START_SECONDS_MAX)
 
     def reconfigure(self, config):
-        """Other keys from the next start on."""
+        """Changes configuration keys for the next start."""
         assert not self.server.alive(), "it runs"
         self.server = self._server(config)
 
@@ -108,7 +107,8 @@ class One:
         assert err == OK, f"create {PROBE}: {err}"
 
     def seconds_to_first_read(self):
-        """Starts it, and knocks until a client with a new session has read a znode; how long that took from the start of the process."""
+        """Starts the server, and retries until a new session has read a znode. Returns the seconds since the process
+        started."""
         begin = time.monotonic()
         self.server.spawn()
         while True:
@@ -130,8 +130,8 @@ class One:
             time.sleep(0.002)  # the polling interval of a bounded wait
 
     def wait_quiet(self):
-        """Until it writes nothing any more: what it does for itself (zeros for the next file of a log, a snapshot) is none of the other's
-        measurement."""
+        """Waits until the server stops writing. Its background work (zero-filling, snapshots) must not affect the other
+        server's measurement."""
         end, still_since, before = time.monotonic() + QUIET_SECONDS_MAX, 0.0, None
         while (now := time.monotonic()) < end:
             with open(f"/proc/{self.server.pid}/io") as file:
@@ -148,14 +148,15 @@ class One:
 
 
 class SnapshotWatch:
-    """Looks at a server's files, and tells for how much of the time a snapshot was being written.
+    """Polls a server's files to measure the share of time in which it writes a snapshot.
 
     with server.watch_snapshots() as watch: ...
     watch.share, watch.count
     """
 
     LOOK_SECONDS = 0.02
-    # Apache writes under the final name, in pieces: a snapshot is under way as long as the newest grew this recently.
+    # Apache writes in pieces under the final name. A snapshot counts as running if the newest file grew within this
+    # time.
     STILL_SECONDS = 0.25
 
     def __init__(self, kind, data_folder):
@@ -177,12 +178,12 @@ class SnapshotWatch:
 
     @property
     def share(self):
-        """The part of the time in which one was being written."""
+        """The share of the time in which a snapshot was being written."""
         return self.busy / max(1, self.looks)
 
     @property
     def count(self):
-        """How many were begun in the time."""
+        """The number of snapshots that started during the measurement."""
         return len(self.begun)
 
     def _look(self):

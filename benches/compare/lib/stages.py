@@ -1,7 +1,7 @@
-"""What is done to measure the rows. A stage starts servers, lays load on them, and puts figures into `Samples`.
+"""The stages that measure the rows. A stage starts servers, runs a load, and adds figures to `Samples`.
 
-Each stage runs once a round for each kind, Apache's and ours in turn; only the server that is measured runs, but for `beside` and
-`failover`, where the other one stands idle.
+Each stage runs once per round for each kind of server. Only the measured server runs, except in `beside` and
+`failover`, where the other one is idle.
 """
 
 import os
@@ -25,9 +25,10 @@ KEYS = 1000
 MANY = 1_000_000
 REST_SECONDS = 5
 DATA = 100
-# The fixed rate, for both: one write in five.
+# The fixed rate for both servers. One request in five is a write.
 RATE, WRITE_PERCENT = 20_000, 20
-# While snapshots are looked at. One is begun as soon as the last is done: this many writes come in less than a second.
+# For the snapshot measurement. This many writes take less than a second, so each snapshot starts right after the
+# previous one.
 SNAPSHOT_RATE, SNAPSHOT_SNAP_COUNT = 10_000, 1_000
 NEVER = 100_000_000
 
@@ -36,10 +37,10 @@ NEVER = 100_000_000
 class Times:
     """Seconds."""
 
-    warm_up: float  # enough for the Java virtual machine to compile what is hot
+    warm_up: float  # long enough for the JVM to compile the hot code
     measure: float
     short: float  # one point of a sweep
-    rate: float  # long enough that snapshots and collections fall into it
+    rate: float  # long enough to include snapshots and garbage collections
     device: float
 
     @classmethod
@@ -56,7 +57,7 @@ def seconds(value):
 
 
 def syncs_per_second(result, warm_up):
-    """How often the server made its log durable in the run, by its own count, which has the warm-up in it."""
+    """Returns the server's own count of log syncs per second. The count includes the warm-up."""
     (told,) = result["server_stages"].values()
     before, after = (told[when]["sync"]["cnt"] for when in ("before", "after"))
     return round((after - before) / (result["seconds"] + warm_up))
@@ -107,7 +108,8 @@ class Stages:
         )
 
     def _lone(self, server, kind, number):
-        """In slices, the device and the least of servers beside ours, so that all see the same neighbours."""
+        """Alternates short runs of the device, the minimal responder and our server, so that all see the same
+        background load."""
         medians, devices, least = [], [], {"nothing": [], "apart": []}
         for part in (1, 2, 3):
             medians.append(self._lone_us(server, f"lone {kind} {number}.{part}", self.times.warm_up if part == 1 else 0.2))
@@ -144,15 +146,15 @@ class Stages:
     # --- both at once, in turns ------------------------------------------------------------------------
 
     def beside(self, kind, number):
-        """Both servers run, and each point is measured on one right behind the other: the machine's good and bad minutes are longer than
-        a point, and would decide where the two are close."""
+        """Runs both servers, and measures each point on one right after the other. The machine's speed varies over
+        minutes, which would otherwise decide close results."""
         if kind != "apache":
             return
         with One("apache") as apache, One("zoo") as zoo:
             servers = {"apache": apache, "zoo": zoo}
             for side, server in servers.items():
                 self.load.prepare(server.hosts, keys=KEYS, data=DATA)
-                # The Java machine compiles first.
+                # Warm up the JVM first.
                 for work in ("get", "set"):
                     self._run(work, server, f"sweep warm {work} {side} {number}", report=False, duration=seconds(self.times.warm_up))
             for work in ("get", "set"):
@@ -181,7 +183,7 @@ class Stages:
     def three(self, kind, number):
         with Three(kind) as ensemble:
             self.load.prepare(ensemble.hosts, keys=KEYS, data=DATA)
-            # Three Java machines compile at once.
+            # Three JVMs warm up at once.
             self._throughput("writes-three", "set", ensemble, kind, number, warm_up=seconds(2 * self.times.warm_up))
 
     # --- a million znodes ------------------------------------------------------------------------------
@@ -191,7 +193,8 @@ class Stages:
             self.load.prepare(server.hosts, keys=MANY, data=DATA)
             server.make_probe()
             if "memory" in self.wanted:
-                # What a server holds, not what it needed for the load that has just ended: either may give that back.
+                # Measure steady-state memory. Either server may release the memory that it needed for the previous
+                # load.
                 time.sleep(REST_SECONDS)
                 self.samples.add("memory", kind, server.resident_bytes())
                 self.say(f"{'memory':14} {kind:7} {server.resident_bytes() / 2**20:>8,.0f} MiB")
@@ -221,7 +224,7 @@ class Stages:
     def _fixed_rate(self, server, kind, number):
         result = self._mix(server, f"rate {kind} {number}", self.rate, self.times.rate, server_stages=kind == "zoo")
         if result["per_second"] < 0.97 * self.rate:
-            # Latency at a rate that one of them cannot keep is that of its queue.
+            # At a rate that a server cannot sustain, latency only measures its queue.
             raise RuntimeError(
                 f"it does {result['per_second']:,.0f} of {self.rate:,} requests/s: measure both at a rate that both sustain, with "
                 f"--rate {self.rate // 2}"
@@ -237,11 +240,11 @@ class Stages:
             self._least(server, number, syncs_per_second(result, self.times.warm_up))
 
     def _least(self, server, number, syncs):
-        """What the same load sees of a server that does nothing while fio makes as many writes durable as ours did; and how long the
-        device alone would have kept its clients waiting."""
+        """Runs the same load against a server that does nothing, while fio makes as many durable writes as our server
+        did. Also measures the wait for the device alone."""
         duration = self.times.rate / 2
         with Responder() as nothing, ThreadPoolExecutor(1) as beside:
-            # fio is there before and behind the part that is measured.
+            # fio starts before the measured interval and ends after it.
             in_all = round(self.times.warm_up + duration + 2)
             waits = beside.submit(device.waits_us, server.folder, in_all, syncs)
             result = self._mix(nothing, f"rate nothing {number}", self.rate, duration)
@@ -256,7 +259,7 @@ class Stages:
         self.say(f"{'rate':14} nothing {result['per_second']:>8,.0f} /s  beside {syncs:,} syncs/s  {'  '.join(told)}")
 
     def _snapshots(self, server, kind, number):
-        """The same load twice: once nothing asks for a snapshot, once one follows the other."""
+        """Runs the same load twice: without snapshots, and with continuous snapshots."""
         for which, snap_count in (("without", NEVER), ("with", SNAPSHOT_SNAP_COUNT)):
             server.stop()
             server.reconfigure({"snapCount": snap_count})
@@ -303,7 +306,8 @@ class Stages:
     # --- a leader dies ---------------------------------------------------------------------------------
 
     def failover(self, kind, number):
-        """With the tool that the ensemble's tests have: one ensemble of each kind, killed in turn. Both kinds are measured at once."""
+        """Uses the failover tool of the ensemble tests. It measures both kinds in one run, killing their leaders
+        alternately."""
         if kind != "apache":
             return
         rounds = 5 if self.times.rate >= 20 else 2

@@ -198,7 +198,7 @@ pub(super) struct Connection {
     pub(super) waits_with_long_read: bool,
     /// This connection's contribution to [`Load::held`].
     held: usize,
-    /// Bytes of answers that the writer task has taken.
+    /// The response bytes that the writer task has taken.
     pub(super) in_writer: usize,
     /// Bytes of requests that are incomplete, or that wait while the connection is paused.
     read_ahead: usize,

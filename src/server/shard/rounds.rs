@@ -29,7 +29,7 @@ use crate::wire::request::PathWatchRequest;
 use super::serve::Flow;
 use super::{Shard, State};
 
-/// Bytes of answers after which a round is full.
+/// A round is full once its responses reach this many bytes.
 const ROUND_BYTES: usize = 1 << 20;
 
 /// A long read fills the round if it runs this long past the end of its connection's turn.

@@ -155,9 +155,9 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// Rejects a configuration version that no later leader could reach, because versions are zxids and never decrease.
-    /// A somewhat later epoch than the leader's is valid: the leader's data may have been restored without its
-    /// configuration.
+    /// Rejects a configuration version that is implausibly high. Versions are zxids and never decrease, so no later
+    /// leader could replace it. An epoch slightly above the leader's is valid: the leader's data may have been restored
+    /// without its configuration.
     fn check_version(&self, text: &[u8]) -> Result<(), Refusal> {
         let version = Zxid(version_of(text).unwrap_or(0));
         if !self.options.reconfig_enabled || version.epoch().is_in_reach_of(self.epoch) {

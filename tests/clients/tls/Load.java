@@ -62,7 +62,7 @@ public class Load {
         }
         answers.acquire(turn);
         System.out.println(turn + " answers, " + ROUNDS + " events");
-        // Closing the session is not part of the load, and this client takes its time for it.
+        // Closing the session is not part of the load, and it is slow in this client.
         Runtime.getRuntime().halt(0);
     }
 }

@@ -1,4 +1,4 @@
-"""ACLs: schemes, every permission for every operation, addauth, super, masking, what is refused."""
+"""ACLs: schemes, every permission for every operation, addauth, super, masking and invalid lists."""
 
 import base64
 import hashlib
@@ -56,7 +56,7 @@ def invalid_lists(w):
 
 @scenario()
 def acl_versions(w):
-    """setACL's version is the aversion; the stats it leaves."""
+    """setACL's version is the aversion; the resulting stats."""
     a = w.top()
     p = w.path("x")
     a.create(p)
@@ -85,7 +85,7 @@ def acl_versions(w):
 
 
 def try_everything(c, p):
-    """Each operation on a node, as somebody who may or may not."""
+    """Tries each operation on a znode, as a client that may or may not have permission."""
     c.get(p)
     c.exists(p)
     c.children(p)
@@ -123,7 +123,7 @@ def each_permission_alone(w):
 
 @scenario()
 def delete_needs_the_parents_permission(w):
-    """DELETE and CREATE are asked of the parent, not of the node."""
+    """DELETE and CREATE are checked on the parent, not on the znode."""
     a = w.top()
     a.create(w.path("p"), b"", [(ALL & ~DELETE, "world", "anyone")])
     a.create(w.path("p/x"), b"", f.OPEN)
@@ -143,7 +143,7 @@ def delete_needs_the_parents_permission(w):
 
 @scenario()
 def digest_identities(w):
-    """auth expands to the caller's identities; who may, and who must not see the hashes."""
+    """auth expands to the caller's identities; which clients have access, and which see the hashes."""
     a = w.top()
     b = w.connect("b")
     a.auth("digest", b"ann:secret")
@@ -174,7 +174,7 @@ def digest_identities(w):
 
 @scenario()
 def masking(w):
-    """Digest hashes are shown to those with ADMIN only; READ shows them masked; neither shows nothing."""
+    """With ADMIN a client sees digest hashes, with READ it sees them masked, and otherwise it sees no ACL."""
     a = w.top()
     for perms in (READ, ADMIN, READ | ADMIN, WRITE, 0):
         p = w.path(f"p{perms}")
@@ -228,7 +228,7 @@ def super_user(w):
 
 @scenario()
 def bad_auth(w):
-    """Unknown schemes and bad credentials: an answer, then the end of the connection."""
+    """Unknown schemes and bad credentials get a response, and then the connection is closed."""
     tries = [("nonesuch", b"x"), ("", b""), (None, b"x"), ("world", b"anyone"), ("auth", b""), ("digest", b"nocolon"),
              ("digest", b""), ("digest", None), ("digest", b":"), ("digest", b"ann:"), ("digest", b":secret"),
              ("digest", b"a:b:c"), ("digest", b"\xff\xfe:x"), ("DIGEST", b"a:b"), ("x509", b"x"), ("sasl", b"x"),
@@ -245,7 +245,7 @@ def bad_auth(w):
 
 @scenario()
 def auth_then_use(w):
-    """A failed addauth leaves the session to be resumed, with its ephemeral nodes."""
+    """After a failed addauth, the session can be resumed and keeps its ephemerals."""
     a = w.top()
     a.create(w.path("e"), flags=1)
     a.auth("nonesuch", b"")
@@ -257,7 +257,7 @@ def auth_then_use(w):
 
 @scenario()
 def acl_of_missing(w):
-    """Which error comes first: no node, no authority, bad version, exists."""
+    """The precedence of errors: no node, no auth, bad version, node exists."""
     a = w.top()
     a.create(w.path("closed"), b"", [(0, "world", "anyone")])
     p = w.path("closed")

@@ -7,7 +7,7 @@ from tests.side_by_side.world import scenario
 
 @scenario()
 def modes(w):
-    """All the flags, and the stats that come of them."""
+    """All flags, and the resulting stats."""
     a = w.top()
     a.create(w.path("plain"), b"data")
     a.get(w.path("plain"))
@@ -108,7 +108,7 @@ def paths(w):
 
 @scenario()
 def broken_utf8(w):
-    """Paths that are no UTF-8: how the bytes come back."""
+    """How paths with invalid UTF-8 are returned."""
     a = w.top()
     r = w.root.encode()
     for tail in (b"/\xff", b"/\xc3", b"/\xc3(", b"/\xe2\x82", b"/\xf0\x9f\x98", b"/\xed\xa0\x80", b"/\xc0\x80", b"/\x80",
@@ -167,7 +167,7 @@ def sequences(w):
     a.create2("/", flags=3)
     a.create(f"{p}/n-0000000001", flags=0)
     a.children2(p)
-    # A name taken by hand where the sequence comes next.
+    # Create the next sequential name explicitly, to cause a collision.
     a.create(f"{p}/t-0000000009")
     a.create(f"{p}/t-0000000010")
     a.create(f"{p}/t-", flags=2)
@@ -205,7 +205,7 @@ def sequence_after_deletes(w):
 
 @scenario()
 def failing_creates_in_a_row(w):
-    """Each refused write takes a zxid of its own, and leaves no trace in its parent."""
+    """Each rejected write consumes a zxid and does not change the parent."""
     a = w.top()
     for _ in range(3):
         a.create(w.root)
@@ -223,7 +223,7 @@ def failing_creates_in_a_row(w):
 
 @scenario()
 def truncated_records(w):
-    """create requests that end too early, and ones with bytes behind them."""
+    """create requests that are truncated or have trailing bytes."""
     a = w.top()
     whole = f.create_body(w.path("t"), b"d", f.OPEN, 0)
     for cut in (0, 2, 4, 10, len(whole) - 26, len(whole) - 20, len(whole) - 10, len(whole) - 4, len(whole) - 1):
@@ -244,7 +244,7 @@ def truncated_records(w):
 
 @scenario()
 def zookeeper_folder(w):
-    """The system's own nodes accept children like any other."""
+    """System znodes accept children like any other znode."""
     a = w.top()
     a.children("/zookeeper")
     a.get("/zookeeper")

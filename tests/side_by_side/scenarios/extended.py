@@ -24,7 +24,7 @@ def ttl_disabled(w):
 
 @scenario("extended")
 def ttl_values(w):
-    """Which TTLs are taken; what a stat shows of them."""
+    """Which TTLs are accepted, and how a stat shows them."""
     a = w.top()
     for number, ttl in enumerate((1, 1000, 60_000, 0xFFFFFFFFFF, 0xFFFFFFFFFF + 1, 1 << 40, 0, -1, -1000, 1 << 62,
                                   -(1 << 63))):
@@ -64,7 +64,7 @@ def ttl_in_multi(w):
 
 @scenario("extended")
 def ttl_expires(w):
-    """A TTL node goes when it has no children and its time has passed; watchers hear of it."""
+    """A TTL znode without children is deleted when its TTL has passed, and watches fire."""
     a = w.top()
     a.create_ttl(w.path("t"), 1500)
     a.create_ttl(w.path("kept"), 1500)
@@ -81,7 +81,7 @@ def ttl_expires(w):
 
 @scenario("extended")
 def container_goes(w):
-    """A container that has had children goes when the last has gone; one that never had any stays."""
+    """A container is deleted after its last child. A container that never had children stays."""
     a = w.top()
     a.create_container(w.path("c"))
     a.create_container(w.path("never"))
@@ -100,7 +100,7 @@ def container_goes(w):
 
 @scenario("extended")
 def container_of_ephemerals(w):
-    """The last child goes with its session."""
+    """The last child is deleted when its session ends."""
     a = w.top()
     a.create_container(w.path("c"))
     b = w.connect("b")

@@ -1,4 +1,4 @@
-"""Four-letter words: each one's shape, with the numbers that a test can know compared exactly."""
+"""Four-letter commands: compares the format of each response, and the exact value of every predictable number."""
 
 import re
 
@@ -21,12 +21,12 @@ WATCHED = EXACT + (
     "zk_large_requests_rejected", "zk_throttled_ops", "zk_stale_requests",
     *(f"zk_{kind}_{name}" for name in ("fsynctime", "snapshottime", "dbinittime", "readlatency", "updatelatency",
                                        "connection_token_deficit") for kind in ("avg", "min", "max", "cnt", "sum")))
-# What only a Java virtual machine has.
+# Metrics that only a JVM has.
 JVM = re.compile(r"zk_jvm_|zk_.*jvm")
 
 
 def shape(text, session_names=None):
-    """Lines with their numbers replaced, sorted where the order is a hash table's."""
+    """Returns the lines with their numbers masked. Lines in hash table order are sorted."""
     for session, name in (session_names or {}).items():
         text = re.sub(f"0x{session:x}\\b", f"<{name}>", text)
     text = re.sub(r"0x[0-9a-f]+", "0x#", text)
@@ -36,8 +36,8 @@ def shape(text, session_names=None):
 
 
 def dump_shape(text, session_names=None):
-    """The titles in their order, then who stands below them. How many expiry buckets there are, and which
-    sessions share one, is a matter of timing."""
+    """Returns the titles in order, with the entries below them. The number of expiry buckets, and which sessions share
+    one, depend on timing."""
     lines = shape(text, session_names)
     buckets = {line for line in lines if line.startswith("# expire at")}
     members = [line for line in lines if line.startswith(("\t", "<"))]
@@ -46,7 +46,7 @@ def dump_shape(text, session_names=None):
 
 
 def keyed(text, separator, exact=(), skip=None):
-    """Lines of key and value: one field a key."""
+    """Parses lines of key and value into one field per key."""
     fields = {}
     for line in text.split("\n"):
         if not line:
@@ -65,7 +65,7 @@ def conf_shape(text):
 
 
 def envi_shape(text):
-    """Only the keys: the values are the machine's, and Java's."""
+    """Returns only the keys, because the values depend on the machine and on Java."""
     lines = text.split("\n")
     keys = [line.partition("=")[0] for line in lines]
     return {"title": lines[0], **{key: "(value)" for key in keys[1:] if key and not key.startswith("java.")}}
@@ -88,7 +88,7 @@ def mntr_shape(text):
 
 @scenario("fresh")
 def a_idle(w):
-    """Words that need no session. (First in its configuration: nothing has connected yet.)"""
+    """Commands that need no session. This runs first in its configuration, so nothing has connected yet."""
     for word in (b"ruok", b"isro", b"gtmk"):
         w.four(word)
     w.four(b"conf", conf_shape)
@@ -125,7 +125,7 @@ def b_busy(w):
         return sorted(shape(text, names))
 
     def tree(text):
-        """wchc, wchp: groups in the order of a hash table, members below them."""
+        """wchc, wchp: groups in hash table order, with their members."""
         groups, group = [], []
         for line in shape(text, names):
             if line.startswith("\t"):
@@ -183,14 +183,14 @@ def trace_mask(w):
 
 @scenario()
 def unknown_words(w):
-    """Four letters that are no word are a frame length, and far too large."""
+    """An unknown command is read as a frame length, which is far too large."""
     for word in (b"abcd", b"RUOK", b"quit", b"help", b"ruo\n", b"\xff\xf4\xff\xfd"):
         w.four(word)
 
 
 @scenario("whitelist")
 def not_whitelisted(w):
-    """Known words outside 4lw.commands.whitelist are refused by name."""
+    """Known commands outside 4lw.commands.whitelist are rejected with a message that names them."""
     for word in ALL:
         if word == "stat":
             w.four(b"stat", without_version)
@@ -210,7 +210,7 @@ def default_whitelist(w):
 
 @scenario("defaults")
 def default_configuration(w):
-    """What a server with hardly any keys says of itself through a session."""
+    """What a session sees on a server with a minimal configuration."""
     a = w.connect("a")
     a.get("/zookeeper/config")
     a.get_acl("/zookeeper/config")

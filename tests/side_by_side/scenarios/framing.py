@@ -1,4 +1,4 @@
-"""Bytes that are no proper frames, frames that are no proper requests, and requests in unusual company."""
+"""Invalid frames, invalid requests, and unusual sequences of requests."""
 
 from tests.lib import frames as f
 from tests.lib.frames import Op
@@ -11,7 +11,7 @@ def exists(xid, path="/alive"):
 
 @scenario()
 def garbage_first(w):
-    """What a server does with a first frame that is no connect request."""
+    """The first frame is not a connect request."""
     starts = {
         "zeros": bytes(4), "length 1": f.frame(b"x"), "length 10": f.frame(b"0123456789"),
         "length 43 of zeros": f.frame(bytes(43)), "length 44 of ones": f.frame(b"\xff" * 44),
@@ -61,7 +61,7 @@ def the_largest_frame(w):
 
 @scenario("limits")
 def a_small_maxbuffer(w):
-    """jute.maxbuffer=4096: requests over it close the connection and harm nobody else."""
+    """jute.maxbuffer=4096: a larger request closes only its own connection."""
     a = w.top()
     b = w.connect("b")
     room = 4096 - len(f.request(0, Op.CREATE, f.create_body(w.path("x"), b"", f.OPEN, 0)))
@@ -83,7 +83,7 @@ def a_small_maxbuffer(w):
     for n in range(40):
         b.create(w.path("n" * 100 + f"{n}"))
     b.children(w.root)
-    # A string or buffer that claims more than the frame holds, within and beyond the limit.
+    # A string or buffer whose length exceeds the frame, both within and beyond the limit.
     d = w.connect("d")
     d.call(Op.EXISTS, f.i32(4000) + b"/", "exists with a length of 4000")
     d.call(Op.EXISTS, f.i32(4097) + b"/", "exists with a length of 4097")
@@ -93,7 +93,7 @@ def a_small_maxbuffer(w):
 
 @scenario()
 def half_frames(w):
-    """Frames that come in pieces are whole frames; frames that end are not."""
+    """Fragmented frames are reassembled, and truncated frames are not processed."""
     a = w.top()
     whole = exists(50)
     a.send_raw(whole[:2], "half a length")
@@ -190,8 +190,8 @@ def pings_in_between(w):
 
 @scenario()
 def behind_close_session(w):
-    """Requests pipelined behind closeSession: without effect. (Whether they are still told SESSIONEXPIRED is a
-    race between two threads of the real server, so that answer is left out.)"""
+    """Requests pipelined after closeSession have no effect. Their responses are not compared: a race between two of
+    Apache's threads decides whether they get SESSIONEXPIRED."""
     a = w.top()
     b = w.connect("b")
     b.create(w.path("e"), flags=1)
@@ -204,7 +204,7 @@ def behind_close_session(w):
 
 @scenario()
 def writes_behind_close_session(w):
-    """A write behind closeSession has no effect. (Whether it still takes a zxid is the same race.)"""
+    """A write after closeSession has no effect. The same race decides whether it consumes a zxid."""
     w.zxids_compared = False
     a = w.top()
     c = w.connect("c")
@@ -221,7 +221,7 @@ def writes_behind_close_session(w):
 
 @scenario()
 def four_letters_with_more(w):
-    """A four-letter word is the first four bytes of a connection, whatever follows."""
+    """The first four bytes of a connection select the four-letter command, regardless of what follows."""
     for data in (b"ruok\n", b"ruok\r\n", b"isro\n"):
         c = w.socket(repr(data))
         c.sock.send(data)

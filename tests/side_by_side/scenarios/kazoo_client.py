@@ -1,4 +1,4 @@
-"""The same through kazoo, as an application uses it: results, stats, exceptions, watches, recipes."""
+"""Uses kazoo as an application does, and compares results, stats, exceptions, watches and recipes."""
 
 import threading
 
@@ -51,7 +51,7 @@ class Kazoo:
         try:
             result = getattr(self.client, method)(*arguments, **options)
             frame = {"kind": "kazoo", "result": self.plain(result)}
-        except Exception as error:  # the kind of exception is what is compared
+        except Exception as error:  # the exception type is compared
             result = None
             frame = {"kind": "kazoo", "raised": type(error).__name__, "arguments": self.plain(list(error.args))}
         self.w.record(self.who, f"{method}({shown})".replace(self.w.root, "~"), [frame])
@@ -253,7 +253,7 @@ def recipes(w):
 
 @scenario()
 def session_end(w):
-    """stop and restart: ephemeral nodes go, the client finds its way back."""
+    """stop and restart: ephemerals are deleted, and the client reconnects."""
     k, other = Kazoo(w, "k"), Kazoo(w, "other")
     other("ensure_path", w.root)
     k("create", w.path("e"), b"", ephemeral=True)

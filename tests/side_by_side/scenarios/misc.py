@@ -41,7 +41,7 @@ def check_alone(w):
 
 @scenario()
 def delete_container(w):
-    """deleteContainer is the server's own operation; what becomes of the nodes that a client names all the same."""
+    """deleteContainer is internal to the server. Checks its effect on znodes if a client sends it anyway."""
     a = w.top()
     a.create(w.path("plain"))
     for number, (path, child) in enumerate((("empty", None), ("full", "full/x"), ("plain", None), ("none", None),
@@ -143,7 +143,7 @@ def ping(w):
 
 @scenario()
 def odd_xids(w):
-    """xids are the client's own business."""
+    """A client may choose its xids freely."""
     a = w.top()
     for xid in (0, 7, 7, 3, -3, -5, -100, 2147483647 >> 1, -2147483648):
         a.call(Op.EXISTS, f.path_watch("/", False), f"exists with xid {xid}", xid=xid)
@@ -183,7 +183,7 @@ def truncated_requests(w):
 
 @scenario()
 def closing_leaves_zxids(w):
-    """createSession and closeSession take a zxid each."""
+    """createSession and closeSession each consume a zxid."""
     a = w.top()
     for name in ("b", "c", "d"):
         c = w.connect(name)

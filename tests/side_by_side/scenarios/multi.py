@@ -1,4 +1,4 @@
-"""multi and multiRead: success, failure at each place, what later parts see of earlier ones, bad parts."""
+"""multi and multiRead: success, failure at each position, dependent parts, and invalid parts."""
 
 from tests.lib import frames as f
 from tests.lib.frames import Op
@@ -37,7 +37,7 @@ def success(w):
 
 @scenario()
 def empty(w):
-    """No parts at all, and a multi that stops short."""
+    """An empty multi and a truncated one."""
     a = w.top()
     a.multi()
     a.exists(w.root)
@@ -56,7 +56,7 @@ def empty(w):
 
 @scenario()
 def failures(w):
-    """One failing part at each place: the results before it, its own, and those behind it."""
+    """One failing part at each position, and the results before, at and after it."""
     a = w.top()
     a.create(w.path("x"), b"0")
     a.create(w.path("x/y"), b"0")
@@ -99,7 +99,7 @@ def failures_of_form(w):
 
 @scenario()
 def parts_see_each_other(w):
-    """Each part works on what the parts before it have made."""
+    """Each part sees the effects of the previous parts."""
     a = w.top()
     p = w.path("p")
     a.multi(part_create(p), part_create(f"{p}/c"), part_delete(f"{p}/c"), part_delete(p))
@@ -167,7 +167,7 @@ def watches(w):
 
 @scenario()
 def acl(w):
-    """Authority is asked of each part."""
+    """Permissions are checked for each part."""
     a = w.top()
     a.create(w.path("ro"), b"", [(f.READ, "world", "anyone")])
     a.create(w.path("nothing"), b"", [(0, "world", "anyone")])
@@ -220,7 +220,7 @@ def ttl_parts(w):
 
 @scenario()
 def multi_read(w):
-    """Reads of one moment; an error in one leaves the others."""
+    """All reads see the same state, and an error in one does not affect the others."""
     a = w.top()
     a.create(w.path("x"), b"1")
     a.create(w.path("x/y"), None)

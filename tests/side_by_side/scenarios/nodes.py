@@ -7,7 +7,7 @@ from tests.side_by_side.world import scenario
 
 @scenario("fresh")
 def a_new_tree(w):
-    """The tree as it is born: the system nodes, their stats and ACLs."""
+    """The initial tree: the system znodes with their stats and ACLs."""
     a = w.connect("a")
     for path in ("/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"):
         a.exists(path)
@@ -89,7 +89,7 @@ def exists_and_get(w):
         a.children(path)
         a.children2(path)
         a.sync(path)
-        if path != "":  # that is the root: `a_new_tree` counts there
+        if path != "":  # this is the root, which `a_new_tree` covers
             a.all_children(path)
 
 
@@ -176,7 +176,7 @@ def all_children_number(w):
 
 @scenario()
 def ephemerals(w):
-    """getEphemerals lists this session's own."""
+    """getEphemerals lists only this session's ephemerals."""
     a = w.top()
     b = w.connect("b")
     a.ephemerals("/")
@@ -204,7 +204,7 @@ def ephemerals(w):
 
 @scenario()
 def ephemeral_nodes(w):
-    """Owned by a session, written and deleted by any, gone with their session."""
+    """A session owns them, any client can write and delete them, and they end with their session."""
     a = w.top()
     b = w.connect("b")
     a.create(w.path("e"), b"1", flags=1)

@@ -6,7 +6,7 @@ from tests.side_by_side.world import part_create, part_delete, part_set, scenari
 
 @scenario()
 def persistent(w):
-    """Stays; data and children of one node; also for a node that is not there yet."""
+    """A persistent watch keeps firing for the data and children of one znode, even if that does not exist yet."""
     a = w.top()
     b = w.connect("b")
     p = w.path("p")
@@ -77,7 +77,7 @@ def recursive_at_root(w):
 
 @scenario()
 def modes(w):
-    """Modes that do not exist; paths that cannot be."""
+    """Invalid modes and paths."""
     for mode in (-1, 2, 3, 100, -2147483648):
         c = w.connect(f"mode{mode}")
         c.add_watch("/", mode)
@@ -97,7 +97,7 @@ def modes(w):
 
 @scenario()
 def changing_modes(w):
-    """A second addWatch on one path replaces the mode; one-shot watches live beside it."""
+    """A second addWatch on a path replaces the mode. One-shot watches coexist with it."""
     a = w.top()
     b = w.connect("b")
     p = w.path("p")
@@ -171,7 +171,7 @@ def removal(w):
 
 @scenario()
 def overlapping(w):
-    """Recursive above recursive above persistent above one-shot: one event for each change to a connection."""
+    """Nested recursive, persistent and one-shot watches: a connection gets one event per change."""
     a = w.top()
     b = w.connect("b")
     p = w.path("p")

@@ -13,7 +13,7 @@ def limits(count=-1, size=-1, hard_count=None, hard_size=None):
 
 
 def lay(w, a, path, text, stats=b""):
-    """The quota nodes of a path, made the way zkCli makes them."""
+    """Creates the quota znodes of a path, as zkCli does."""
     quota = "/zookeeper/quota"
     for part in path.strip("/").split("/"):
         quota += f"/{part}"
@@ -24,7 +24,7 @@ def lay(w, a, path, text, stats=b""):
 
 
 def fill(w, a, quota):
-    """Writes of every kind, with a look at the counts after each."""
+    """Sends writes of every kind, and reads the counts after each."""
     stats = f"{quota}/zookeeper_stats"
 
     def look():
@@ -77,7 +77,7 @@ def stats_are_kept(w):
 
 @scenario()
 def stats_from_the_start(w):
-    """The limits node comes first, then a stats node with whatever in it."""
+    """The limits znode is created first, then a stats znode with arbitrary content."""
     for number, text in enumerate((b"", b"count=0,bytes=0", b"count=100,bytes=100", b"garbage", b"count=x,bytes=1",
                                    b"count=1", None, b"count=0,bytes=0=;byteHardLimit=-1;countHardLimit=-1")):
         a = w.connect(f"a{number}")
@@ -110,7 +110,7 @@ def hard_limits_not_enforced(w):
 
 @scenario()
 def removing_a_quota(w):
-    """Without its nodes there is no quota."""
+    """Deleting the quota znodes removes the quota."""
     a = w.top()
     quota = lay(w, a, w.root, limits(1, 1), limits(0, 0))
     a.create(w.path("x"), b"1")
@@ -126,7 +126,7 @@ def removing_a_quota(w):
 
 @scenario()
 def watching_the_stats(w):
-    """Whether a change of the stats node wakes a watch on it."""
+    """Whether a change of the stats znode fires a watch on it."""
     a = w.top()
     quota = lay(w, a, w.root, limits(100, 1000), limits(0, 0))
     b = w.connect("b")
@@ -259,7 +259,7 @@ def quota_of_a_deeper_node(w):
 
 @scenario("quota")
 def session_end(w):
-    """Ephemeral nodes that go with their session are counted down."""
+    """Ephemerals that end with their session are subtracted from the counts."""
     a = w.top()
     quota = lay(w, a, w.root, limits(-1, -1, 100, 1000), b"")
     b = w.connect("b")

@@ -20,14 +20,14 @@ def handshake(w):
 
 @scenario("defaults")
 def default_timeouts(w):
-    """Without keys of their own the limits are 2 and 20 ticks."""
+    """By default, the limits are 2 and 20 ticks."""
     for timeout in (0, 3999, 4000, 4001, 10000, 39999, 40000, 40001, 2147483647):
         w.connect(f"timeout{timeout}", timeout=timeout).close()
 
 
 @scenario()
 def handshake_extras(w):
-    """Passwords of odd lengths, bytes behind the record, a short record."""
+    """Passwords of unusual lengths, trailing bytes, and a truncated record."""
     for name, password in (("null", None), ("empty", b""), ("short", b"abc"), ("long", bytes(40))):
         w.connect(f"password-{name}", password=password).exists("/alive")
     for name, trailing in (("one", b"\0"), ("many", b"\0\0\0\0\0"), ("ten", b"\1" * 10)):
@@ -52,7 +52,7 @@ def handshake_extras(w):
 
 @scenario()
 def ahead_of_the_server(w):
-    """A client that has seen a later zxid is sent away; one that has seen an earlier one is not."""
+    """A client that has seen a later zxid is rejected. A client that has seen an earlier one is accepted."""
     a = w.top()
     now = w.last_zxid()
     w.connect("same", last_zxid=now).exists("/alive")
@@ -68,7 +68,7 @@ def ahead_of_the_server(w):
 
 @scenario()
 def wrong_password(w):
-    """The connection is refused and closed; the session lives on where it was."""
+    """The connection is rejected and closed. The session continues on its original connection."""
     a = w.top()
     a.create(w.path("e"), flags=1)
     b = w.connect("b", session=a.session, password=b"x" * 16)
@@ -96,7 +96,7 @@ def unknown_session(w):
 
 @scenario()
 def reconnect(w):
-    """The same session through a new connection, after the old one has gone; the timeout is negotiated again."""
+    """Resumes a session after its old connection has closed. The timeout is negotiated again."""
     a = w.top()
     a.create(w.path("e"), b"1", flags=1)
     a.vanish()
@@ -154,7 +154,7 @@ def authentication_is_the_connections(w):
 
 @scenario()
 def expiry(w):
-    """A session that is silent for its timeout ends; its ephemeral nodes go, and watchers hear of it."""
+    """A silent session expires after its timeout. Its ephemerals are deleted, and watches fire."""
     a = w.top()
     b = w.connect("b", timeout=1500)
     b.create(w.path("e1"), flags=1)
@@ -189,19 +189,19 @@ def expiry_of_a_live_connection(w):
 
 @scenario()
 def pings_keep_it_alive(w):
-    """Pings well within the timeout: alive well beyond it."""
+    """Regular pings keep a session alive well beyond its timeout."""
     import time
     a = w.top(timeout=2000)
     a.create(w.path("e"), flags=1)
     for _ in range(8):
-        time.sleep(0.4)  # the passing of time is the subject here
+        time.sleep(0.4)  # this test is about elapsed time
         a.ping()
     a.exists(w.path("e"))
 
 
 @scenario()
 def close(w):
-    """closeSession: ephemeral nodes go in its own transaction, other sessions' watches fire."""
+    """The closeSession transaction deletes the ephemerals, and other sessions' watches fire."""
     a = w.top()
     b = w.connect("b")
     b.create(w.path("e"), flags=1)
@@ -236,7 +236,7 @@ def many_ephemerals(w):
 
 @scenario()
 def ephemeral_owner(w):
-    """Two sessions' ephemeral nodes tell their owners apart."""
+    """Ephemerals of two sessions have different owners."""
     a = w.top()
     b = w.connect("b")
     a.create(w.path("ea"), flags=1)
@@ -263,7 +263,7 @@ def without_a_session(w):
 
 @scenario("crowd")
 def too_many_connections(w):
-    """maxClientCnxns of one address: the connection too many is closed at once; a place that frees is given again."""
+    """A connection beyond maxClientCnxns is closed at once. A freed slot can be reused."""
     open_ones = [w.connect(f"c{n}") for n in range(3)]
     w.connect("c3").exists("/alive")
     for n in range(3):

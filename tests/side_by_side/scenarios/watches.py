@@ -7,7 +7,7 @@ from tests.side_by_side.world import scenario
 
 @scenario()
 def data(w):
-    """Data watches fire once, for a change or the end."""
+    """Data watches fire once, for a change or a deletion."""
     a = w.top()
     b = w.connect("b")
     a.create(w.path("x"), b"0")
@@ -65,7 +65,7 @@ def exist(w):
 
 @scenario()
 def child(w):
-    """Child watches fire on a child's creation or deletion, and on the node's own end."""
+    """Child watches fire when a child is created or deleted, and when the znode itself is deleted."""
     a = w.top()
     b = w.connect("b")
     p = w.path("p")
@@ -138,7 +138,7 @@ def own_writes(w):
 
 @scenario()
 def pipelined(w):
-    """Reads with watches and writes in one batch: events stand between the answers where they belong."""
+    """Watching reads and writes in one batch: the events arrive in the right places between the responses."""
     a = w.top()
     p = w.path("p")
     a.create(p, b"0")
@@ -238,7 +238,7 @@ def containers_and_types(w):
 
 @scenario()
 def acl_when_it_fires(w):
-    """What was readable when the watch was left, and is not when it fires."""
+    """A znode is readable when the watch is set, but not when it fires."""
     a = w.top()
     b = w.connect("b")
     a.auth("digest", b"ann:secret")
@@ -271,7 +271,7 @@ def acl_when_it_fires(w):
 
 @scenario()
 def set_watches(w):
-    """Watches left again after a reconnection: what was missed is caught up."""
+    """Watches that are restored after a reconnect fire for missed changes."""
     a = w.top()
     for name in ("same", "changed", "deleted", "kids", "kids-deleted", "kids-same", "exist-same"):
         a.create(w.path(name))
@@ -335,7 +335,7 @@ def set_watches_shapes(w):
 
 @scenario()
 def set_watches2_catches_up(w):
-    """Persistent watches are armed again without catching up."""
+    """Restored persistent watches do not fire for missed changes."""
     a = w.top()
     for name in ("p", "r", "x"):
         a.create(w.path(name))

@@ -515,7 +515,7 @@ fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: Bytes) {
 
 #[cfg(test)]
 impl Following {
-    /// The number and the bytes of the batches that wait for log space.
+    /// The number and total size of the batches that wait for log space.
     pub(crate) fn held(&self) -> (usize, u64) {
         (self.backlog.held_len(), self.backlog.held_bytes())
     }

@@ -69,7 +69,7 @@ enum Phase {
 impl Leading {
     /// Starts leading after an election.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // A member in doubt votes only after all others have answered, so its vote overrules nobody.
+        // A member in doubt votes only after all others have answered, so its vote cannot overrule another member's.
         options.is_counted = !doubt::is_in_doubt(cx);
         options.is_named = options.history != HistoryId::UNKNOWN;
         if !options.is_named {

@@ -43,7 +43,7 @@ async fn put_load(client: &Client) -> Result<usize, Error> {
     Ok(answers)
 }
 
-/// Without this, the client would connect again and go on.
+/// Without this, the client would reconnect and continue.
 async fn fail_if_disconnected(mut watcher: StateWatcher) -> Result<usize, Error> {
     panic!("the connection was lost: {:?}", watcher.changed().await);
 }
