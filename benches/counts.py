@@ -101,7 +101,7 @@ def instructions(binary):
             # The count also includes the calls during the warm-up.
             total -= callgrind(binary, work, function, 0)
         if total <= 0:
-            sys.exit(f"benches/counts: callgrind saw nothing of {function} in {work}: is it inlined?")
+            sys.exit(f"benches/counts: callgrind counted no instructions of {function} in {work}: is it inlined?")
         counts[f"instructions: {name}"] = total / (turns * requests[work])
     return counts
 
@@ -150,7 +150,7 @@ def one_load(binary, name, kind, connections, outstanding, bursts):
 def expect(load, word):
     line = load.stdout.readline().strip()
     if line != word:
-        sys.exit(f"benches/counts: the load said {line!r} where {word!r} was expected")
+        sys.exit(f"benches/counts: the load printed {line!r} where {word!r} was expected")
 
 
 def attached(strace, pid):
@@ -266,7 +266,7 @@ def main():
     if baseline and not same_tools:
         print(f"the baseline was counted with: {machine}\nhere it is:                    {tools()}")
     if better:
-        print(f"less than the baseline: {', '.join(better)}: renew it with benches/counts --update")
+        print(f"less than the baseline: {', '.join(better)}: update it with benches/counts --update")
     if not baseline:
         sys.exit("there is no baseline: benches/counts --update writes it")
     if missing:

@@ -169,7 +169,7 @@ def efficiency(bench, rounds):
               f"{ratio('lone'):.2f} | {ratio('as it runs'):.2f} |")
         if (by_times if busy else ratio("ours")) < TARGET:
             short.append(name_of(size))
-    print(f"The log writes with {form}." + (" The machine is busy: the target is asked of the median times." if busy else ""))
+    print(f"The log writes with {form}." + (" The machine is busy: the target applies to the median times." if busy else ""))
     return {"rates": rates, "median_us": times}, short
 
 
@@ -185,7 +185,7 @@ def forms(bench, rounds):
         for size in SIZES:
             for name, run in columns:
                 rates[size][name].append(run(size))
-    print(f"\nWhat the forms cost: microseconds for one durable append by fio, medians of {rounds} rounds")
+    print(f"\nCost of each method: microseconds for one durable append by fio, medians of {rounds} rounds")
     print("TABLE | append | " + " | ".join(name for name, _ in columns) + " |")
     print("TABLE |---" + "|---" * len(columns) + "|")
     for size in SIZES:

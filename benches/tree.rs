@@ -1,6 +1,6 @@
 //! Compares the versioned map with a plain `HashMap<String, Box<_>>`: get, set, create and delete of a random znode
 //! among 10,000 and among 1,000,000. Each write to the versioned map ends a version, and the last four versions stay
-//! alive. This is the worst case, because batched writes cost less. The budget (design, decision 1): a get takes at
+//! alive. This is the worst case, because batched writes cost less. The budget: a get takes at
 //! most 1.5 x the HashMap's time, a write at most 1.5 us, and a znode at most 300 bytes besides its path and data.
 //!
 //! Also measures a walk over a whole version of a tree, as a snapshot does it: through [`ImageSource`], including the

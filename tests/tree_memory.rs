@@ -1,4 +1,4 @@
-//! Checks the tree's memory budget (design, decision 1): at most 300 bytes per znode besides its path and data,
+//! Checks the tree's memory budget: at most 300 bytes per znode besides its path and data,
 //! including allocator overhead. This is a separate test binary, because it counts the memory of the whole process.
 
 use std::alloc::{GlobalAlloc, Layout, System};

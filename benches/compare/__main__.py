@@ -108,13 +108,13 @@ def write_readme(text):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, help="3 if not said, 1 with --quick")
-    parser.add_argument("--quick", action="store_true", help="short measurements: figures of little worth")
-    parser.add_argument("--only", action="append", metavar="ROW", help="only this row; may be given again")
+    parser.add_argument("--rounds", type=int, help="default: 3, or 1 with --quick")
+    parser.add_argument("--quick", action="store_true", help="short measurements with unreliable figures")
+    parser.add_argument("--only", action="append", metavar="ROW", help="only this row; may be repeated")
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--readme", action="store_true", help="write the tables to benches/README.md")
-    parser.add_argument("--rate", type=int, default=RATE, help="requests a second of the rows with a fixed rate (%(default)s)")
-    parser.add_argument("--no-set-up", action="store_true", help="install and build nothing")
+    parser.add_argument("--rate", type=int, default=RATE, help="requests per second for the rows with a fixed rate (%(default)s)")
+    parser.add_argument("--no-set-up", action="store_true", help="do not install or build anything")
     options = parser.parse_args()
     if options.list:
         for row in ROWS:

@@ -58,7 +58,7 @@ class Dimension:
     def judge(self, what, least, most, allowed):
         """`most` is the cost per unit at the last step, and `least` that at the cheapest earlier step."""
         grown = most / least
-        self.verdicts.append((grown <= allowed, f"{what}: {grown:.2f} times the least, at most {allowed:g} expected"))
+        self.verdicts.append((grown <= allowed, f"{what}: {grown:.2f} times the minimum, at most {allowed:g} expected"))
 
 
 class Connections(Dimension):
@@ -239,9 +239,9 @@ class Children(Dimension):
                 {"getChildren2": [(count, took * 1e6) for count, took in lists]},
             )
         )
-        self.judge("time of one more child", min(cost for _, cost, _ in costs), costs[-1][1], 3)
-        self.judge("time of a change beside the others", min(cost for _, _, cost in costs), costs[-1][2], 3)
-        self.judge("time of a name in the list", min(took / count for count, took in lists), lists[-1][1] / lists[-1][0], 3)
+        self.judge("time to add a child", min(cost for _, cost, _ in costs), costs[-1][1], 3)
+        self.judge("time to change a child", min(cost for _, _, cost in costs), costs[-1][2], 3)
+        self.judge("time per name in the list", min(took / count for count, took in lists), lists[-1][1] / lists[-1][0], 3)
 
     @staticmethod
     def _make(client, first, last):
@@ -292,7 +292,7 @@ class Watches(Dimension):
                 client.drop()
         self.tables.append((["watches", "memory of one", "set elsewhere /s", "on a server without", "time of one, to that"], rows))
         self.plots.append(("writes elsewhere by watches", "watches", "requests/s", plots))
-        self.judge("time of a write that fires nothing", 1 / plots["without"][-1][1], 1 / plots["with watches"][-1][1], 1.5)
+        self.judge("time of a write that fires no watch", 1 / plots["without"][-1][1], 1 / plots["with watches"][-1][1], 1.5)
         self.verdicts.append((memory[-1] <= 400, f"memory of a watch: {memory[-1]:.0f} B, at most 400 expected"))
 
 
@@ -403,10 +403,10 @@ class Growth:
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", action="append", choices=DIMENSIONS, help="may be given again")
+    parser.add_argument("--only", action="append", choices=DIMENSIONS, help="may be repeated")
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--list", action="store_true")
-    parser.add_argument("--no-set-up", action="store_true", help="install and build nothing")
+    parser.add_argument("--no-set-up", action="store_true", help="do not install or build anything")
     options = parser.parse_args()
     if options.list:
         for name, of in DIMENSIONS.items():

@@ -124,7 +124,7 @@ class Pressure:
             self.tell(
                 "overload",
                 {"per_second": rate, "p99_us": p99, "memory": memory.most},
-                f"with 16 times as much on its way it does {rate:,.0f} writes/s, p99 {with_unit(p99, 'us')} ({with_unit(waiting, 'us')} is what the queue "
+                f"with 16 times as many requests in flight it does {rate:,.0f} writes/s, p99 {with_unit(p99, 'us')} ({with_unit(waiting, 'us')} is what the queue "
                 f"alone takes), memory {with_unit(memory.first, 'bytes')} → at most {with_unit(memory.most, 'bytes')}",
             )
             late = [moment[3] for result in results for moment in result["timeline"]]
@@ -156,7 +156,7 @@ class Pressure:
             )
             self.judge(
                 not result["errors"] and not result["wrong"],
-                f"nothing is answered wrongly: {result['errors'] or 'no errors'}",
+                f"no response is wrong: {result['errors'] or 'no errors'}",
             )
             self.judge(
                 memory.most <= memory.first + (256 << 20),
@@ -219,7 +219,7 @@ class Pressure:
             for client in clients:
                 answers = client.ask_all(Op.EXISTS, [path_watch(path, True) for path in paths])
                 assert all(err == OK for _, err, _ in answers)
-            self.tell("watches", watchers * each, f"{watchers * each:,} watches of {watchers} clients are left behind")
+            self.tell("watches", watchers * each, f"{watchers * each:,} watches of {watchers} clients are set")
             fired = {}
 
             def fire():
@@ -286,10 +286,10 @@ TRIALS = ("overload", "snapshot", "storm")
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", action="append", choices=TRIALS, help="may be given again")
+    parser.add_argument("--only", action="append", choices=TRIALS, help="may be repeated")
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--list", action="store_true")
-    parser.add_argument("--no-set-up", action="store_true", help="install and build nothing")
+    parser.add_argument("--no-set-up", action="store_true", help="do not install or build anything")
     options = parser.parse_args()
     if options.list:
         for name in TRIALS:

@@ -212,7 +212,7 @@ impl DynamicFiles {
         {
             tracing::warn!(
                 target: "ensemble",
-                %error, "cannot copy the ensemble's configuration to dataDir; it is lost if the target of zoo.cfg is replaced"
+                %error, "cannot copy the ensemble's configuration to dataDir; zoo.cfg is a symlink, so replacing its target would lose the configuration"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

@@ -351,7 +351,7 @@ impl<T: Send> Receiver<T> {
         let owner = Owner::Slot { bell: Arc::clone(&bell.0), slot: DOORBELL_SLOT };
         assert!(self.shared.owner.set(owner).is_ok(), "an inbox is attached twice");
         self.shared.waiting.store(true, Ordering::SeqCst);
-        // Messages sent before this call did not trigger a wake-up.
+        // Wake the receiver once, because messages that were sent before this call woke no one.
         bell.0.wake(DOORBELL_SLOT);
     }
 

@@ -127,7 +127,7 @@ impl Doorman {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
                 target: "client",
-                %place, "the configuration names a client port that this server's zoo.cfg does not enable, not opening it"
+                %place, "not opening a client port of the ensemble's configuration, because this server's zoo.cfg does not enable it"
             );
             return Ok(());
         };

@@ -135,7 +135,7 @@ impl SlowOperations {
                 took_ms = span.end.since(span.start).as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
                 others_since_the_last_warning = unsaid,
-                "a disk operation of the log (new segment, epochs or file names) took longer than fsync.warningthresholdms"
+                "creating a log segment, saving an epoch or updating the log directory took longer than fsync.warningthresholdms"
             );
         }
         Some(span)

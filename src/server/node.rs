@@ -377,7 +377,7 @@ impl Server {
     /// Like [`Server::start`], for a server that may share its process.
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
         if let Err(error) = limits::raise_open_files() {
-            tracing::warn!(target: "server", %error, "the limit of open files could not be raised");
+            tracing::warn!(target: "server", %error, "cannot raise the open file limit");
         }
         align_lengths(&mut options);
         let mut folder = storage_folder::open(&options)?;

@@ -222,9 +222,9 @@ class Client:
                 try:
                     line = self.lines.get(timeout=max(0.01, deadline - time.monotonic()))
                 except queue.Empty:
-                    return f"no line matched {pattern!r} within {LINE_SECONDS_MAX:.0f} s; what came: {seen}"
+                    return f"no line matched {pattern!r} within {LINE_SECONDS_MAX:.0f} s; output: {seen}"
                 if line is None:
-                    return f"it ended before a line matched {pattern!r}; what came: {seen}"
+                    return f"the client exited before a line matched {pattern!r}; output: {seen}"
                 seen.append(line)
                 if re.search(pattern, line):
                     break
@@ -238,7 +238,7 @@ class Client:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            return "killed: it did not end by itself"
+            return "killed: the client did not exit"
 
 
 def run_script(command, name, script, address):

@@ -56,8 +56,8 @@ TRIES_MAX = 3
 RETRIED_MAX = 25
 
 SHIM = """#!/usr/bin/env bash
-# What kazoo's harness takes for java: starts our server with the zoo.cfg at the end of the line. The system properties, its flags
-# for the Java machine, are handed on as an operator of Apache's server would.
+# Replaces java for kazoo's harness: starts our server with the zoo.cfg in the last argument. The system properties in the flags
+# for the JVM are passed on, as an operator of Apache's server would do.
 set -euo pipefail
 flags=()
 for word in "$@"; do
@@ -88,10 +88,10 @@ def arguments():
     parser.add_argument("--cluster", type=int, choices=[1, 3], default=1)
     parser.add_argument("--select", help="only these tests (as pytest's -k)")
     parser.add_argument("--record", action="store_true", help="write the baseline from this run")
-    parser.add_argument("--not-yet", action="store_true", help="run those of kazoo_not_yet.txt too")
+    parser.add_argument("--not-yet", action="store_true", help="also run the tests in kazoo_not_yet.txt")
     parser.add_argument("--keep-log", help="a folder for the whole output of pytest")
     options = parser.parse_args()
-    assert not (options.record and (options.select or options.server != "apache")), "a baseline is all of Apache's"
+    assert not (options.record and (options.select or options.server != "apache")), "a baseline needs a full run against Apache"
     return options
 
 
@@ -281,11 +281,11 @@ def judge(options, results, seconds):
              if outcome == "passed" and test not in allowed and test not in skipped_by(options, results)
              and results.get(test, ("missing", ""))[0] != "passed"]
     for test in worse:
-        outcome, message = results.get(test, ("missing: the process did not get to it", ""))
+        outcome, message = results.get(test, ("missing: the process exited before this test", ""))
         print(f"WORSE {test}: {outcome} {message}")
     for test in sorted(allowed):
         if results.get(test, ("", ""))[0] == "passed":
-            print(f"NOTE {test} passes now: take it off kazoo_not_yet.txt")
+            print(f"NOTE {test} passes now: remove it from kazoo_not_yet.txt")
     for test, (outcome, message) in sorted(results.items()):
         if outcome == "failed" and test not in worse:
             why = "not yet" if test in allowed else f"{expected.get(test, 'unknown')} with Apache too"

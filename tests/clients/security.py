@@ -243,7 +243,7 @@ def case_tls_identities(kind):
             assert other.get("/own") == other.get("/auth") == "NOAUTH"
         with Session(server.secure_port, context("client_self.pem")) as root:
             assert sorted(root.identities())[-1] == ["x509", "CN=self made"]
-            assert root.get("/own") == "OK", "the super user may"
+            assert root.get("/own") == "OK", "the superuser has access"
         with Session(server.port) as plain:
             assert plain.get("/own") == "NOAUTH"
             assert plain.ask(Op.AUTH, frames.auth_body("x509", b""), xid=-4)[0] == "AUTHFAILED"
@@ -338,7 +338,7 @@ def case_tls_neighbours(kind):
                 sock.close()
                 break
             stalled.append(sock)
-            assert time.monotonic() < deadline, "the limit of handshakes is not kept"
+            assert time.monotonic() < deadline, "the handshake limit is not enforced"
         stalled = [sock for sock in stalled if not is_closed_soon(sock, 0.05)]
         assert len(stalled) <= 3, f"{len(stalled)} handshakes go on at once, of 3"
         works()
@@ -351,9 +351,9 @@ def case_tls_neighbours(kind):
                     sock.sendall(b"\x00")
                 if is_closed_soon(sock, 0.05):
                     left.remove(sock)
-        assert not left, "half a handshake is kept for ever"
+        assert not left, "an incomplete handshake never times out"
         with Session(server.secure_port, context("client.pem")) as client:
-            assert client.opened, "the places of stalled handshakes are not given back"
+            assert client.opened, "the slots of stalled handshakes are not released"
         for sock in stalled:
             sock.close()
         works()
@@ -663,7 +663,7 @@ def case_sasl_real_clients(kind):
         try:
             client.start(PATIENCE)
             client.exists("/")
-            raise AssertionError("kazoo is let in with a wrong password")
+            raise AssertionError("kazoo is accepted with a wrong password")
         except AuthFailedError:
             pass
         finally:

@@ -109,7 +109,7 @@ class Connection:
                     return payload
             chunk = self.sock.recv(1 << 16)
             if not chunk:
-                raise ConnectionError("the server hung up")
+                raise ConnectionError("the server closed the connection")
             self.received += chunk
 
     def ask(self, op, bodies):
@@ -173,7 +173,7 @@ class Writer:
             connection = Connection(address, self.session, self.password)
             if not connection.refused:
                 if self.may_be_closed == "surely":
-                    raise Wrong(f"writer {self.number}: its session 0x{self.session:x} was closed, and lives")
+                    raise Wrong(f"writer {self.number}: its session 0x{self.session:x} was closed, but still exists")
                 self.connection = connection
                 self.may_be_closed = False
                 self.planned = self.acked.copy()
@@ -257,7 +257,7 @@ class Writer:
     def take(self, payload):
         """Checks a response against the prediction, and records what it acknowledges."""
         if not self.on_its_way:
-            raise Wrong(f"writer {self.number}: an answer to nothing")
+            raise Wrong(f"writer {self.number}: a response without a request")
         what, err_due, due = self.on_its_way.popleft()
         _, zxid, err = struct.unpack_from(">iqi", payload)
         body = payload[16:]
@@ -301,8 +301,8 @@ class Writer:
             if difference is None:
                 break
         if difference is not None:
-            raise Wrong(f"writer {self.number}, with {len(self.on_its_way)} requests on their way: no prefix of them explains "
-                        f"what is there. With none: {first_difference}. With all: {difference}. On their way: "
+            raise Wrong(f"writer {self.number}, with {len(self.on_its_way)} requests in flight: no prefix of them explains "
+                        f"the state. With none: {first_difference}. With all: {difference}. In flight: "
                         f"{[what for what, _, _ in self.on_its_way][:8]}")
         state.learn(actual, shared)
         self.acked = state
@@ -501,14 +501,14 @@ class Crash:
         # A request in flight may precede another writer's newest response. Only a writer's own responses give a lower
         # bound.
         for writer in self.writers:
-            self.figures["on their way"] += len(writer.on_its_way)
+            self.figures["in flight"] += len(writer.on_its_way)
             done = writer.settle(folders[writer.folder], shared_by[writer.number], writer.zxid_max)
-            self.figures["of these done"] += done
+            self.figures["in flight and applied"] += done
             writer.on_its_way.clear()
         changed = [path for path, (_, stat) in tree.items() if stat["aversion"] and path.startswith(TOP)]
         for path, (_, err, body) in zip(changed, connection.ask(Op.GET_ACL, [string(path) for path in changed])):
             if err != OK or body[:-STAT.size] != vector(OTHER_ACL, acl):
-                raise Wrong(f"{path} has another access control list than it was given: {body!r}")
+                raise Wrong(f"{path} has a different ACL than it was created with: {body!r}")
         newest = connection.ask(Op.EXISTS, [path_watch("/", False)])[0][0]
         if newest < floor:
             raise Wrong(f"the server is at zxid 0x{newest:x}, and had acknowledged 0x{floor:x}")
@@ -572,7 +572,7 @@ class Crash:
     def reopen(self, writer, selector):
         """Handles a connection that the server closed. This is allowed only after a closeSession."""
         if not writer.may_be_closed or writer.on_its_way:
-            raise Wrong(f"writer {writer.number}: the server hung up with {len(writer.on_its_way)} requests on their way")
+            raise Wrong(f"writer {writer.number}: the server closed the connection with {len(writer.on_its_way)} requests in flight")
         writer.may_be_closed = "surely"
         writer.connect(self.address)
         writer.connection.sock.setblocking(False)
@@ -595,17 +595,17 @@ def main():
     parser.add_argument("--server", choices=["zoo", "apache"], default="zoo")
     parser.add_argument("--rounds", type=int, default=int(os.environ.get("ZOO_CRASH_ROUNDS", "40")))
     parser.add_argument("--writers", type=int, default=6)
-    parser.add_argument("--load-seconds", type=float, default=0.6, help="a load lasts at most so long")
+    parser.add_argument("--load-seconds", type=float, default=0.6, help="the maximum duration of a load")
     parser.add_argument("--snap-count", type=int, default=500)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--sabotage", action="store_true", help="only the checker's own test")
-    parser.add_argument("--no-self-test", action="store_true", help="leave out the checker's own test, which comes first")
+    parser.add_argument("--no-self-test", action="store_true", help="skip the checker's self-test, which normally runs first")
     parser.add_argument("--keep", action="store_true", help="keep the data folder")
     options = parser.parse_args()
     if not options.sabotage and not options.no_self_test:
         self_test = subprocess.run([sys.executable, "-m", __package__, "--server", options.server, "--rounds", "3", "--sabotage"])
         if self_test.returncode != 0:
-            print("WRONG the checker does not find a loss that it was given: its verdict is worth nothing")
+            print("WRONG the checker misses an injected loss, so its results are unreliable")
             return 1
     print(f"seed {options.seed}", flush=True)
     begin = time.monotonic()
@@ -633,7 +633,7 @@ def main():
     counts = ", ".join(f"{count} {name}" for name, count in sorted(crash.figures.items()))
     starts = sorted(crash.start_seconds) or [0.0]
     print(f"acknowledged by kind and other counts: {counts}")
-    print(f"FIGURE crash, {options.server}: {options.rounds} rounds of kill -9, {len(complaints)} broken promises, "
+    print(f"FIGURE crash, {options.server}: {options.rounds} rounds of kill -9, {len(complaints)} violations, "
           f"{sum(crash.figures[k] for k in KINDS)} acknowledged, start {starts[len(starts) // 2]:.2f} s (at most "
           f"{starts[-1]:.2f}), {time.monotonic() - begin:.0f} s")
     return 1 if complaints else 0

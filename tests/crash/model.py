@@ -106,7 +106,7 @@ class Model:
                 return f"{path} is there ({actual[path][0]!r}) and should not be"
         for path, node in self.nodes.items():
             if path not in actual:
-                return f"{path} is gone, it should hold {node[VALUE]!r}"
+                return f"{path} is missing, it should hold {node[VALUE]!r}"
             value, stat = actual[path]
             children = len(self.children(path))
             checks = [("value", value, node[VALUE]), ("version", stat["version"], node[VERSION]),

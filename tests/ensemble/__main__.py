@@ -78,7 +78,7 @@ def kill_follower(ensemble, load):
         ensemble.kill(follower)
         load.progress()
         if ensemble.leader() != leader:
-            raise Wrong(f"{leader} led with a quorum, and leads no more:\n{ensemble.report()}")
+            raise Wrong(f"{leader} stepped down although it had a quorum:\n{ensemble.report()}")
         back(ensemble, load, follower)
 
 
@@ -99,7 +99,7 @@ def kill_quorum(ensemble, load):
     """kill -9 of all members but one, which must acknowledge nothing; then they restart"""
     survivor = load_choice(load, ensemble.participants)
     ensemble.kill(*others(ensemble, survivor))
-    ensemble.wait("the survivor serves no more", lambda: ensemble[survivor].mode() is None)
+    ensemble.wait("the survivor stops serving", lambda: ensemble[survivor].mode() is None)
     before = load.acknowledged()
     load.run_for(1.0)
     if load.acknowledged() != before:
@@ -173,7 +173,7 @@ def strangers(ensemble, load):
         if ensemble.leader() != leader:
             raise Wrong("the leader has changed")
         if call((host, int(quorum)), 77):
-            raise Wrong("a server that no configuration names was answered")
+            raise Wrong("the leader responded to a server that is in no configuration")
 
 
 # --- pauses --------------------------------------------------------------------------------------------
@@ -229,14 +229,14 @@ def asleep(ensemble, load):
         for client, path in zip(clients, paths):
             client.create(path, flags=EPHEMERAL)
         ensemble.pause(victim)
-        ensemble.wait("all of its threads stand still", lambda: stands_still(ensemble[victim].pid))
+        ensemble.wait("all of its threads are stopped", lambda: stands_still(ensemble[victim].pid))
         other = next(identity for identity in others(ensemble, leader, victim))
-        ensemble.wait("the sessions are over", lambda: are_over(ensemble[other], clients, paths))
+        ensemble.wait("the sessions have expired", lambda: are_over(ensemble[other], clients, paths))
         ensemble.resume(victim)
         late[f"{role} ({ensemble[victim].kind})"] = answers_until_closed(ensemble, clients)
         leader = ensemble.wait_settled()
         load.progress()
-    told = f"answers to sessions that are over, and milliseconds until the last: {late}"
+    told = f"responses to expired sessions, and milliseconds until the last one: {late}"
     # Apache's servers keep responding for a few hundred milliseconds.
     if any(count for server, (count, _) in late.items() if "zoo" in server):
         raise Wrong(told)
@@ -339,7 +339,7 @@ def full_disk_of_leader(ensemble, load):
 def hanging_disk(ensemble, load):
     """A follower's disk hangs for four seconds under load; the others serve, and it resumes when the disk does"""
     if ensemble[1].kind != "zoo":
-        raise Skip("only our disks hang on purpose")
+        raise Skip("only our server supports disk fault injection")
     leader = ensemble.leader()
     follower = load_choice(load, others(ensemble, leader))
     ensemble.stop(follower)
@@ -365,9 +365,9 @@ def with_full_disk(ensemble, load, identity):
         load.progress()
     ensemble.wait_leader(but=[identity, None])
     load.progress()
-    what = "it ended" if ended() else "it ran on"
+    what = "it ended" if ended() else "it kept running"
     give_room(disk)
-    ensemble.note("there is room again")
+    ensemble.note("disk space is freed")
     ensemble.forbid_end(identity)
     if ended():
         ensemble.kill(identity)
@@ -518,7 +518,7 @@ def follower_cut_off(ensemble, load):
     leader = ensemble.leader()
     follower = load_choice(load, others(ensemble, leader))
     ensemble.cut({follower}, others(ensemble, follower))
-    ensemble.wait("the follower serves no more", lambda: ensemble[follower].mode() is None)
+    ensemble.wait("the follower stops serving", lambda: ensemble[follower].mode() is None)
     load.progress()
     ensemble.heal()
     ensemble.wait_settled()
@@ -554,7 +554,7 @@ def all_cut_off(ensemble, load):
     """All members are cut off from each other and acknowledge nothing; then the partition heals"""
     for identity in ensemble.ids:
         ensemble.cut({identity}, [other for other in ensemble.ids if other > identity])
-    ensemble.wait("no one serves", lambda: not any(ensemble.modes().values()))
+    ensemble.wait("all members stop serving", lambda: not any(ensemble.modes().values()))
     before = load.acknowledged()
     load.run_for(1.0)
     if load.acknowledged() != before:
@@ -573,7 +573,7 @@ def split(ensemble, load):
         ensemble.cut(minority, others(ensemble, *minority))
         ensemble.wait_leader(but=[*minority, None])
         load.progress()
-        ensemble.wait("the minority serves no more", lambda: not any(ensemble[identity].mode() for identity in minority))
+        ensemble.wait("the minority stops serving", lambda: not any(ensemble[identity].mode() for identity in minority))
         ensemble.heal()
         ensemble.wait_settled()
         load.progress()
@@ -601,7 +601,7 @@ def self_test():
 def main():
     options = arguments(__doc__).parse_args()
     if not options.list and not options.one and not self_test():
-        print("WRONG the judges do not bite: their verdict is worth nothing")
+        print("WRONG the checkers miss an injected violation, so their results are unreliable")
         return 1
     return run("ensemble", SCENARIOS, __doc__, options)
 

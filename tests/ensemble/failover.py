@@ -129,8 +129,8 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kinds", default="zoo,apache")
     parser.add_argument("--rounds", type=int, default=20)
-    parser.add_argument("--at-most", type=float, help="the greatest ratio of ours to Apache's that is not a failure")
-    parser.add_argument("--java", metavar="FLAGS", help="for the Java machine, in place of those that the tests have")
+    parser.add_argument("--at-most", type=float, help="fail if our time divided by Apache's exceeds this ratio")
+    parser.add_argument("--java", metavar="FLAGS", help="JVM flags, instead of those of the tests")
     options = parser.parse_args()
     sides = [Side(kind, options.java) for kind in options.kinds.split(",")]
     try:

@@ -59,7 +59,7 @@ class Pair:
         self.older = Client(first.host, first.port, timeout_ms=timeout_ms, answer_seconds=PATIENCE_SECONDS)
         self.older.create(self.path, flags=1)
         self.newer = None
-        assert until(lambda: self.take_over(second)), f"{second.name} does not take the session"
+        assert until(lambda: self.take_over(second)), f"{second.name} does not accept the session"
 
     def take_over(self, server):
         try:

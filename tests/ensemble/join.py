@@ -96,11 +96,11 @@ def main():
     parser.add_argument("--init-limit", type=int, default=5)
     parser.add_argument("--tick-ms", type=int, default=2000)
     parser.add_argument("--before", type=int, default=60, help="seconds of load before; the load alone raises the memory for up to 45 s")
-    parser.add_argument("--away", type=int, default=0, help="do not wipe it; it is away for so many seconds")
+    parser.add_argument("--away", type=int, default=0, help="stop the follower for this many seconds instead of wiping it")
     parser.add_argument("--seconds-max", type=int, default=60)
     parser.add_argument("--growth-max", type=int, default=128, help="MiB")
     parser.add_argument("--no-wait", action="store_true", help="end the load when the follower is back, without its figures")
-    parser.add_argument("--logs", type=int, default=0, metavar="BYTES", help="show the logs, so much of the leader's")
+    parser.add_argument("--logs", type=int, default=0, metavar="BYTES", help="show the logs, with this much of the leader's log")
     options = parser.parse_args()
     config = {"tickTime": options.tick_ms, "initLimit": options.init_limit, "syncLimit": 5, "preAllocSize": None, "snapCount": None}
     with Ensemble(options.kinds.split(","), config=config, label="join", plain_jvm_flags=JVM_FLAGS) as ensemble:

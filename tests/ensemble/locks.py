@@ -492,11 +492,11 @@ def seconds(overlaps):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kinds", default="apache,zoo", help="the two that are compared")
+    parser.add_argument("--kinds", default="apache,zoo", help="the two kinds of server to compare")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--only", action="append", help="ways whose names contain this")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="of the routes on which sessions move")
-    parser.add_argument("--long", action="store_true", help="also the ways that are left out of the quick set")
+    parser.add_argument("--only", action="append", help="only the cases whose names contain this word")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="seed for the routes on which sessions move")
+    parser.add_argument("--long", action="store_true", help="also run the cases that the quick set omits")
     parser.add_argument("--list", action="store_true")
     options = parser.parse_args()
     if options.list:

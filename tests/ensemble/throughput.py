@@ -54,7 +54,7 @@ def main():
     parser.add_argument("--connections", type=int, default=32)
     parser.add_argument("--outstanding", type=int, default=32)
     parser.add_argument("--data", type=int, default=100)
-    parser.add_argument("--at-least", type=float, help="the least ratio of ours to Apache's that is not a failure")
+    parser.add_argument("--at-least", type=float, help="fail if our rate divided by Apache's is below this ratio")
     options = parser.parse_args()
     rates = {kind: [] for kind in options.kinds.split(",")}
     for number in range(options.rounds):

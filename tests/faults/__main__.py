@@ -27,7 +27,7 @@ def main():
         return 0
     chosen = [(n, f) for n, f in common.CASES if not words or any(word in n for word in words)]
     if not chosen:
-        print(f"no case has one of {words} in its name; --list names them", file=sys.stderr)
+        print(f"no case has one of {words} in its name; see --list", file=sys.stderr)
         return 2
     passed, failed, skipped = 0, [], []
     for name, function in chosen:

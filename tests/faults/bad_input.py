@@ -37,7 +37,7 @@ CONFIG = {"jute.maxbuffer": MAX, "tickTime": 500, "maxClientCnxns": 0, "zoo.shar
 def ends_or_answers(socket, seconds_max=20.0):
     """Returns True if the server responded, and False if it closed the connection. Both are acceptable."""
     payload = socket.receive(seconds_max)
-    assert payload is not SILENT, "neither an answer nor an end"
+    assert payload is not SILENT, "neither a response nor a close"
     return payload is not CLOSED
 
 
@@ -52,11 +52,11 @@ FIRST_BYTES = {
     "ones": b"\xff" * 4096,
     "HTTP": b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
     "TLS": bytes.fromhex("16030100a5010000a10303") + bytes(160),
-    "a word that is none": b"zzzz\n",
+    "an unknown four-letter command": b"zzzz\n",
     "half a handshake, then requests": frame(connect_request()[:20]) + frame(request(1, Op.PING)),
     "a password of absurd length": frame(i32(0) + i64(0) + i32(1000) + i64(0) + i32(1 << 30)),
     "a password of negative length": frame(i32(0) + i64(0) + i32(1000) + i64(0) + i32(-77)),
-    "a session nobody has": frame(connect_request(session=0x7777, password=bytes(16))),
+    "an unknown session": frame(connect_request(session=0x7777, password=bytes(16))),
     "a session and no password": frame(connect_request(session=0x7777, password=None)),
     "a client from the future": frame(connect_request(last_zxid=(1 << 62))),
 }
@@ -75,7 +75,7 @@ def bad_first_bytes():
             while answered:  # the server sends a rejection, then closes the connection
                 answered = ends_or_answers(socket)
             socket.close()
-            assert server.alive(), f"{name} ended the server"
+            assert server.alive(), f"{name} crashed the server"
         # Incomplete handshakes, with and without a close by the client, and silent connections.
         whole = frame(connect_request())
         waiting = [Socket(server.host, server.port) for _ in range(60)]
@@ -133,7 +133,7 @@ class Talker:
         try:
             return self.client.ask(op, body)[1]
         except Gone as gone:
-            assert str(gone) != SILENT, f"operation {op} with {body[:80]!r} got neither an answer nor an end"
+            assert str(gone) != SILENT, f"operation {op} with {body[:80]!r} got neither a response nor a close"
             self.client.socket.close()
             self.client = None
             self.ends += 1
@@ -198,7 +198,7 @@ def requests_behind_the_last():
                     while ends_or_answers(client.socket):
                         pass
                     client.socket.close()
-                    assert server.alive(), f"{before}, {last}, {behind} ended the server"
+                    assert server.alive(), f"{before}, {last}, {behind} crashed the server"
         bystander.done()
         server.check_healthy()
 
@@ -283,7 +283,7 @@ def mutated_requests():
                 payload = client.socket.receive(20.0)
                 if payload is SILENT:
                     lost = [part.hex() for part in batch if part[4:8] not in answered]
-                    raise AssertionError(f"neither an answer nor an end; not answered: {lost}")
+                    raise AssertionError(f"neither a response nor a close; not answered: {lost}")
                 if payload is CLOSED:
                     client.socket.close()
                     client, ends = None, ends + 1
@@ -326,19 +326,18 @@ def floods_of_connections():
             bystander = Bystander(server)
             for _ in range(3):
                 inside = sessions_of_flood(server, 300)
-                assert 17 <= len(inside) <= 19, f"{key}=20: {len(inside)} came in beside one that was there"
+                assert 17 <= len(inside) <= 19, f"{key}=20: {len(inside)} were accepted in addition to the existing one"
                 bystander.progress()
                 for socket in inside:
                     socket.close(reset=True)
-                wait_for("their places are free again", lambda: server.connections() <= 1)
+                wait_for("their slots are free again", lambda: server.connections() <= 1)
             bystander.done()
             server.check_healthy()
 
 
 @case
 def no_files_left():
-    """Near the open file limit, new clients are rejected so that the log keeps working. They connect when others
-    leave."""
+    """Near the open file limit, new clients are rejected until others leave, so that the log keeps working."""
     config = {"maxClientCnxns": 0, "snapCount": 100, "preAllocSize": 64}
     with new_server(config, launch=["--limit", "NOFILE", "200", "200"]) as server:
         server.start()
@@ -352,15 +351,15 @@ def no_files_left():
             return [max((name for name in names if name.startswith(kind)), default="") for kind in ("log.", "snapshot.")]
 
         inside = sessions_of_flood(server, 300)
-        assert 75 <= len(inside) <= 150, f"{len(inside)} came in where 200 files may be open"
+        assert 75 <= len(inside) <= 150, f"{len(inside)} were accepted with a limit of 200 open files"
         before = files()
-        wait_for("log and snapshots go on", lambda: writer.set("/w", bytes(1000)) == 0 and all(
+        wait_for("the log and the snapshots advance", lambda: writer.set("/w", bytes(1000)) == 0 and all(
             now > then for now, then in zip(files(), before)), every=0)
         said = server.log()
         assert said.count("too many open files") == 1 and "limit=200" in said and "ulimit -n" in said, said
         for socket in inside:
             socket.close(reset=True)
-        wait_for("places are free again", lambda: server.connections() <= 2)
+        wait_for("slots are free again", lambda: server.connections() <= 2)
         assert len(sessions_of_flood(server, 50)) == 50
         writer.end()
         bystander.done()
@@ -378,8 +377,7 @@ def sockets(server):
 
 @case
 def vanishing_clients():
-    """Clients disappear in the middle of requests and frames. Their ephemerals are deleted when their sessions
-    expire."""
+    """Clients disappear in the middle of requests and frames. Their ephemerals expire with their sessions."""
     chance = random.Random(SEED)
     with new_server(CONFIG) as server:
         server.start()

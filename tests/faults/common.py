@@ -166,7 +166,7 @@ class Bystander:
                 if (err := self.client.set(self.path, value)) != 0:
                     raise Gone(f"a write was answered with {err}")
                 if (seen := self.client.get(self.path)) != value:
-                    raise Gone(f"{seen} was read behind the write of {value}")
+                    raise Gone(f"{seen} was read after the write of {value}")
                 self.slowest = max(self.slowest, time.monotonic() - begin)
                 self.rounds += 1
                 self.stop.wait(0.01)  # leaves CPU time for the others on a small machine
@@ -176,7 +176,7 @@ class Bystander:
     def progress(self, rounds=3):
         """Waits until this client has made progress."""
         goal = self.rounds + rounds
-        wait_for("the bystander gets on", lambda: self.problem or self.rounds >= goal)
+        wait_for("the bystander makes progress", lambda: self.problem or self.rounds >= goal)
         assert self.problem is None, f"the bystander was disturbed: {self.problem}"
 
     def done(self):
@@ -228,7 +228,7 @@ class ServerUnder(Server):
 
     def check_healthy(self):
         """Checks that the server runs, responds and has not panicked."""
-        assert self.alive(), f"the server has ended with {self.process.returncode}:\n{self.log_tail()}"
+        assert self.alive(), f"the server has exited with {self.process.returncode}:\n{self.log_tail()}"
         with Client(self) as client:
             path = f"/healthy-{client.session:x}"
             assert client.create(path, b"yes") == 0 and client.get(path) == b"yes" and client.delete(path) == 0
@@ -270,7 +270,7 @@ def temporary_folder():
 def mounted(kind, megabytes=160):
     """A folder on a file system of its own: "ext4" or "btrfs" on a loop device, "tmpfs" or "ramfs"."""
     if os.geteuid() != 0:
-        raise Skip(f"to mount a {kind} needs root")
+        raise Skip(f"mounting a {kind} needs root")
     with temporary_folder() as folder:
         point = os.path.join(folder, "mount")
         os.mkdir(point)

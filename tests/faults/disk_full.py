@@ -48,21 +48,21 @@ class Promises:
             if (err := self.write(client, size)) != 0:
                 assert err == SYSTEM_ERROR, f"on a full disk a write was answered with {err}"
                 return
-        raise AssertionError(f"{count_max} writes of {size} bytes found room on a full disk")
+        raise AssertionError(f"{count_max} writes of {size} bytes succeeded on a full disk")
 
     def check(self, server):
         """Checks that every acknowledged write exists, and no rejected one."""
         with Client(server) as client:
             for path, value in self.values.items():
                 if value is None:
-                    assert not client.exists(path), f"{path} was refused, and is there"
+                    assert not client.exists(path), f"{path} was rejected, but exists"
                 else:
                     found = client.get(path)
                     assert found == value, f"{path} was acknowledged; now: {found if isinstance(found, int) else 'other data'}"
 
 
 def writes_resume(promises, client):
-    wait_for("writes are taken again when there is room", lambda: promises.write(client, 100) == 0)
+    wait_for("writes are accepted again when space is freed", lambda: promises.write(client, 100) == 0)
 
 
 @case
@@ -181,7 +181,7 @@ def disk_full_empty_folder():
         ballast = os.path.join(disk, "ballast")
         os.truncate(ballast, os.path.getsize(ballast) - (2 << 20))
         server.spawn()
-        served = wait_for("serves or ends", lambda: not server.alive() or server.serves())
+        served = wait_for("the server serves or exits", lambda: not server.alive() or server.serves())
         assert served
         if server.alive():
             with contextlib.suppress(Gone):
@@ -229,12 +229,12 @@ def disk_full_at_snapshot():
 
         def given_up():
             for _ in range(20):
-                assert promises.write(writer, 100) == 0, "the log has room of its own"
+                assert promises.write(writer, 100) == 0, "the log has preallocated space"
             return "snapshot failed" in server.log()
 
-        wait_for("a snapshot is given up", given_up)
+        wait_for("a snapshot is abandoned", given_up)
         folder = os.path.join(disk, "data", "zoo-1")
-        wait_for("nothing of it is left", lambda: not [n for n in os.listdir(folder) if "tmp" in n or "temp" in n])
+        wait_for("the partial snapshot is removed", lambda: not [n for n in os.listdir(folder) if "tmp" in n or "temp" in n])
         snapshots = [name for name in os.listdir(folder) if name.startswith("snapshot")]
         assert promises.write(writer, 100) == 0
         promises.check(server)
@@ -249,7 +249,7 @@ def disk_full_at_snapshot():
                 assert promises.write(writer, 100) == 0
             return [n for n in os.listdir(folder) if n.startswith("snapshot") and n not in snapshots and "tmp" not in n]
 
-        wait_for("a snapshot is written when there is room", snapshot_written)
+        wait_for("a snapshot is written when space is freed", snapshot_written)
         server.kill()
         server.start()
         promises.check(server)

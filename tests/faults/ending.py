@@ -92,10 +92,10 @@ def ends_under_load(sign):
                 writer.check(server)
                 written += writer.acknowledged
             again = Client(server, timeout=10_000, session=session.session, password=session.password)
-            assert not again.refused, "a session was lost by an orderly end"
+            assert not again.refused, "a clean shutdown lost a session"
             session = again
         server.check_healthy()
-    assert max(seconds) < SECONDS_MAX, f"an end took {max(seconds):.2f} s"
+    assert max(seconds) < SECONDS_MAX, f"a shutdown took {max(seconds):.2f} s"
     return seconds, written
 
 

@@ -42,7 +42,7 @@ def fails_and_recovers(fault):
     config = {"preAllocSize": 16 << 10, "snapCount": 400}
     with new_server(config, environment={"ZOO_FAULT": fault}) as server:
         server.spawn()
-        wait_for("serves or ends", lambda: not server.alive() or server.serves())
+        wait_for("the server serves or exits", lambda: not server.alive() or server.serves())
         acknowledged, refused = load(server) if server.alive() else ([], [])
         code = server.wait_ended()
         said = server.log()
@@ -53,7 +53,7 @@ def fails_and_recovers(fault):
             assert "please report this bug" in said, said
         else:
             say_no_panic(said)
-        assert not refused, f"{fault}: {len(refused)} requests were refused by a server that ends"
+        assert not refused, f"{fault}: {len(refused)} requests were rejected by a server that is exiting"
         server.environment = {}
         os.remove(server.log_file)
         server.start()
@@ -79,7 +79,7 @@ def failed_writes_and_syncs():
     for fault in FAULTS:
         acknowledged, found = fails_and_recovers(fault)
         results.append((fault, acknowledged, found))
-    assert any(acknowledged > 100 for _, acknowledged, _ in results), f"no fault came in the middle of the load: {results}"
+    assert any(acknowledged > 100 for _, acknowledged, _ in results), f"no fault occurred during the load: {results}"
     listed = ", ".join(f"{fault} {acknowledged}/{found}" for fault, acknowledged, found in results)
     print(f"FIGURE failed disk: message, exit code and recovery for {len(results)} faults (acknowledged/found: {listed})")
 
@@ -162,12 +162,12 @@ def hanging_disk_is_seen():
                 client.push(Op.CREATE, create_body(f"/n{sent}", b"x", OPEN, 0))
                 sent += 1
                 client.take(1.5)
-            raise AssertionError("no write has met the disk that hangs")
+            raise AssertionError("no write has reached the hanging disk")
         except Gone:
             said = server.log()
         assert "a disk operation has not finished" in said, said[-2000:]
-        assert slow_operations() == before + 1, "it counts while it hangs"
+        assert slow_operations() == before + 1, "the operation is counted while it hangs"
         assert client.take()[1] == 0, "it was written after all"
         wait_for("the next write", lambda: client.create("/later") == 0)
-        assert slow_operations() == before + 1, "it counts once"
+        assert slow_operations() == before + 1, "the operation is counted once"
         server.check_healthy()

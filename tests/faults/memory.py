@@ -28,7 +28,7 @@ def group(limit):
             file.write(str(limit))
         os.mkdir(inner)
     except OSError as error:
-        raise Skip(f"no control group can be made: {error}") from error
+        raise Skip(f"cannot create a control group: {error}") from error
     try:
         yield inner
     finally:
@@ -44,7 +44,7 @@ def fill_memory(server, client):
         if err != 0:
             assert err == SYSTEM_ERROR, err
             return number
-    raise AssertionError("1.5 GB found room in 1 GiB")
+    raise AssertionError("1.5 GB were accepted with a limit of 1 GiB")
 
 
 def refuses_and_resumes(server):
@@ -59,7 +59,7 @@ def refuses_and_resumes(server):
         assert not other.refused and other.exists("/n1")
     for number in range(count // 2, count):
         assert client.delete(f"/n{number}") == 0
-    wait_for("there is memory again", lambda: client.create("/again", b"") == 0)
+    wait_for("memory is available again", lambda: client.create("/again", b"") == 0)
     server.check_healthy()
     return count
 

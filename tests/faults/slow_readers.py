@@ -78,13 +78,13 @@ def slow_reader():
         client = Client(server, timeout=4000, receive_buffer=SMALL_BUFFER)
         one = frame(request(1, Op.GET_DATA, path_watch("/big", False))) + frame(request(-2, Op.PING))
         pusher = Pusher(client, one * 600_000)
-        wait_for("it is not read from any more", pusher.stalled)
+        wait_for("the server stops reading from the client", pusher.stalled)
         bystander.progress(20)
         grown = growth(server, before)
         assert grown < GROWTH_MB_MAX, f"a client that does not read costs {grown:.0f} MB"
         # The server does not read the pings after the requests. So the session expires, which closes the connection.
         wait_for("its connection is closed", lambda: not pusher.thread.is_alive())
-        wait_for("its session is over", lambda: is_gone(server, client))
+        wait_for("its session has expired", lambda: is_gone(server, client))
         pusher.end()
         wait_for("only the bystander is left", lambda: server.connections() == 1)
         bystander.done()
@@ -106,7 +106,7 @@ def slow_reader_behind_a_write():
         read = frame(request(1, Op.GET_DATA, path_watch("/big", False)))
         write = frame(request(1, Op.SET_DATA, set_data_body("/bystander-no", b"", -1)))
         pusher = Pusher(client, (write + read * 2000) * 600)
-        wait_for("it is not read from any more", lambda: pusher.stalled() or not pusher.thread.is_alive())
+        wait_for("the server stops reading from the client", lambda: pusher.stalled() or not pusher.thread.is_alive())
         bystander.progress(20)
         grown = growth(server, before)
         assert pusher.thread.is_alive(), f"it was closed while its session lives; it cost {grown:.0f} MB"
@@ -122,7 +122,7 @@ def slow_reader_behind_a_write():
         server.check_healthy()
         # 64 reads of 1 MB may wait (`WAITING_READS_MAX`), and the response buffer doubles when it grows.
         assert grown < 4 * GROWTH_MB_MAX, f"a client that does not read costs {grown:.0f} MB"
-        print(f"FIGURE slow reader, 2,000 x 1 MB reads behind a write: {grown:.0f} MB at most")
+        print(f"FIGURE slow reader, 2,000 x 1 MB reads after a write: {grown:.0f} MB at most")
 
 
 @case
@@ -174,11 +174,11 @@ def watcher_that_does_not_read():
 
         wait_for("the watcher is closed", closed, every=0.2)
         assert pings.taken < pings.length, "it was never stopped"
-        wait_for("its session is over", lambda: is_gone(server, watcher))
+        wait_for("its session has expired", lambda: is_gone(server, watcher))
         pings.end()
         wait_for("only the writer is left", lambda: server.connections() == 1)
         grown = growth(server, before)
-        assert grown < 2 * EVENTS_MB_MAX + GROWTH_MB_MAX, f"events that nobody takes cost {grown:.0f} MB"
+        assert grown < 2 * EVENTS_MB_MAX + GROWTH_MB_MAX, f"unread events cost {grown:.0f} MB"
         assert writer.ping() == 0 and writer.get(long_path) is not None
         server.check_healthy()
         print(f"FIGURE watcher that does not read: {told} events of 200 KB ({told * 0.2:.0f} MB), {grown:.0f} MB at most, then closed")

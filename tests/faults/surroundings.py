@@ -33,8 +33,7 @@ def serves_and_keeps(server):
 
 @case
 def ordinary_user():
-    """As user nobody with 8 MiB of locked memory and 1,024 files, it serves and raises its file limit to the
-    maximum."""
+    """As user nobody with 8 MiB of locked memory and 1,024 files, it serves and raises its soft file limit."""
     launch = ["--limit", "MEMLOCK", str(8 * MIB), str(8 * MIB), "--limit", "NOFILE", "1024", "4096"]
     with temporary_folder() as folder:
         os.chmod(folder, 0o755)

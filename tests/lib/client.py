@@ -1,7 +1,7 @@
 """A fast client session on top of frames.py. It exposes every field of the responses.
 
     from client import Client, Gone, Refused
-    client = Client(host, port, timeout_ms=10_000)             # a new session; Refused if the server does not know a given one
+    client = Client(host, port, timeout_ms=10_000)             # a new session; resuming an unknown one raises Refused
     zxid, err, body = client.ask(Op.SET_DATA, set_data_body("/a", b"x", -1))
     client.push(Op.SYNC, string("/a")); client.push(Op.GET_DATA, path_watch("/a", False)); client.take(); client.take()
     again = Client(host, port, **client.ticket())              # the same session on another server

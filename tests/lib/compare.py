@@ -2,7 +2,7 @@
 znode, and each server's tree digest.
 
     from compare import same_everywhere
-    tree = same_everywhere(ensemble)      # path to (value, stat); Different if members differ, or do not come to rest
+    tree = same_everywhere(ensemble)      # path to (value, stat); raises Different if members differ or stay busy
 """
 
 import struct
@@ -107,7 +107,7 @@ def connect(member, seconds_max=REST_SECONDS_MAX, timeout_ms=SESSION_MS):
             return Client(member.host, member.port, timeout_ms=timeout_ms, connect_seconds=5.0)
         except (Gone, Refused) as error:
             if time.monotonic() > deadline:
-                raise Different(f"{member.name} takes no session: {error}\n{member.log_tail()}") from None
+                raise Different(f"{member.name} accepts no session: {error}\n{member.log_tail()}") from None
             time.sleep(0.05)  # the polling interval of a bounded wait
 
 
@@ -129,10 +129,10 @@ def same_everywhere(ensemble):
                 for client in clients:
                     client.ping()
                 if time.monotonic() > deadline:
-                    raise Different(f"no rest within {REST_SECONDS_MAX:.0f} s: {moving}") from None
+                    raise Different(f"the members are not idle within {REST_SECONDS_MAX:.0f} s: {moving}") from None
                 time.sleep(0.1)  # the polling interval of a bounded wait
             except Gone as gone:
-                raise Different(f"a member hung up while it was read: {gone}") from None
+                raise Different(f"a member closed the connection during the comparison: {gone}") from None
 
 
 def _newest(clients):

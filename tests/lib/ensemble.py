@@ -348,7 +348,7 @@ class Ensemble:
 
     def report(self, bytes_max=6000):
         """Returns the recorded actions and the tail of each log."""
-        parts = ["what was done:", *self.story]
+        parts = ["actions:", *self.story]
         for member in self.members.values():
             state = "paused" if member.paused else "runs" if member.alive() else "does not run"
             parts.append(f"--- {member.name}, {state}, {member.log_file}:\n{member.log_tail(bytes_max)}")
@@ -398,7 +398,7 @@ class Ensemble:
         def found():
             leader = self.leader()
             return leader if leader not in but else None
-        return self.wait(f"a leader that is none of {list(but)}", found, seconds_max)
+        return self.wait(f"a leader other than {list(but)}", found, seconds_max)
 
     def wait_settled(self, seconds_max=SERVE_SECONDS_MAX):
         """Waits until all running members serve clients and agree on one leader. Returns the leader's id."""

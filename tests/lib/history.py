@@ -3,13 +3,13 @@
 A history is a list of Operation. An operation without a response may have taken effect at any time after its start, or
 never. Each checker returns a list of complaints, which is empty on success:
 
-    register_complaints     each key is a linearisable compare-and-set register (writes, CAS, linearisable reads)
-    order_complaints        all clients saw one order of versions, and each session only moved forward in it, also from one
-                            server to another: no answer's zxid goes back, each read is of a state no older than the one before
-    add_complaints          no acknowledged create or delete is lost, nothing is there that no one made, sequence numbers are
+    register_complaints     each key is a linearizable compare-and-set register (writes, CAS, linearizable reads)
+    order_complaints        all clients saw one order of versions, and each session only moved forward in it, even across
+                            servers: response zxids never decrease, and no read sees an older state than the previous one
+    add_complaints          no acknowledged create or delete is lost, no unexpected znode exists, sequence numbers are
                             unique and in the order of creation
-    ephemeral_complaints    ephemerals of living sessions are there, those of the dead are not
-    pair_complaints         what was written in one multi is there wholly or not at all
+    ephemeral_complaints    ephemerals exist if and only if their session is alive
+    pair_complaints         each multi is atomic
 
 The linearizability check is the search of Wing and Gong, with Lowe's cache of visited (operations, state) pairs.
 """

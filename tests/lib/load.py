@@ -2,7 +2,7 @@
 
     load = Load(ensemble, seed=7)
     load.start()
-    load.progress()                       # waits until every kind of thing has been acknowledged again
+    load.progress()                       # waits until every kind of operation has been acknowledged again
     ... kill, pause, cut ...
     verdict = load.finish()               # stops; compares all members; verdict.complaints, verdict.figures
 
@@ -88,13 +88,13 @@ class Load:
     def progress(self, each=5):
         """Waits until every worker has received `each` more write responses, so the ensemble serves all its clients."""
         goals = {worker: worker.writes + each for worker in self.workers}
-        self.ensemble.wait("every client gets on", lambda: all(worker.writes >= goal for worker, goal in goals.items()),
+        self.ensemble.wait("every client makes progress", lambda: all(worker.writes >= goal for worker, goal in goals.items()),
                            PROGRESS_SECONDS_MAX)
 
     def hold(self):
         """Pauses all workers. Their sessions stay open."""
         self.held.set()
-        self.ensemble.wait("the workers rest", lambda: all(worker.rests for worker in self.workers))
+        self.ensemble.wait("the workers pause", lambda: all(worker.rests for worker in self.workers))
 
     def go_on(self):
         self.held.clear()
@@ -417,7 +417,7 @@ class Worker:
         _, err, _ = self.client.ask(Op.DELETE, path_version(add.created, -1))
         if err != OK:
             if err == -101:
-                self.load.problems.append(f"worker {self.number}: {add.created} was acknowledged, and is not there to delete")
+                self.load.problems.append(f"worker {self.number}: {add.created} was acknowledged, but is missing when deleted")
             self._odd(f"deleting {add.created}", err)
         add.removal = DONE
         self.writes += 1

@@ -1,7 +1,7 @@
 """Reconfigures an ensemble of real servers through a client, and checks the configuration on every member.
 
-    reconfig(ensemble, joining={4: "participant"}, leaving=[2])       # asks; waits until all that run say the same
-    members(ensemble)                                                 # id to role, as all say
+    reconfig(ensemble, joining={4: "participant"}, leaving=[2])       # waits until all running members agree
+    members(ensemble)                                                 # id to role, as all members report
 
 The first configuration has no client ports, because each zoo.cfg sets its own. The line of a server that joins or
 changes its role includes its client port.
@@ -74,7 +74,7 @@ def members(ensemble):
 def reconfig(ensemble, joining=None, leaving=(), through=None, ports=None):
     """Reconfigures, and waits until all members report the result. It retries, because another reconfiguration may be
     running or a joining server may not be synced yet. `ports` sets new client ports for joining servers."""
-    due = dict(ensemble.wait("all show one configuration", lambda: members(ensemble)))
+    due = dict(ensemble.wait("all members report the same configuration", lambda: members(ensemble)))
     for identity, port in (ports or {}).items():
         ensemble[identity].port = port
     due.update(joining or {})
@@ -129,9 +129,9 @@ def growing_and_shrinking(ensemble, load):
     client = Client(host, port, timeout_ms=20_000)
     reconfig(ensemble, {4: "participant"}, ports={4: free_port()})
     if client.create("/moved")[0] != OK:
-        raise Unexpected("a client of the port before is not served any more")
+        raise Unexpected("a client of the old port is no longer served")
     client.end()
-    wait("the port before is closed", lambda: not is_open(host, port))
+    wait("the old port is closed", lambda: not is_open(host, port))
     load.progress()
 
     # Remove the leader. Another member takes over, and the old leader follows without a vote.
@@ -174,7 +174,7 @@ def growing_and_shrinking(ensemble, load):
     # start with its last known configuration, in which it is not a member.)
     os.remove(ensemble[leader].config_file)
     ensemble.spawn([leader])
-    wait("who was removed follows", lambda: ensemble[leader].mode() in ("follower", "observer"))
+    wait("the removed server follows", lambda: ensemble[leader].mode() in ("follower", "observer"))
     reconfig(ensemble, {leader: "participant"})
     ensemble.wait_settled()
     load.progress()
@@ -212,7 +212,7 @@ REFUSED = [
 
 def refusals(ensemble, load):
     """Sends every invalid request to the leader and to a follower."""
-    before = ensemble.wait("all show one configuration", lambda: members(ensemble))
+    before = ensemble.wait("all members report the same configuration", lambda: members(ensemble))
     leader = ensemble.leader()
     follower = next(identity for identity in ensemble.ids if identity != leader)
     wrong = []
@@ -225,7 +225,7 @@ def refusals(ensemble, load):
     if wrong:
         raise Unexpected("\n".join(wrong))
     if members(ensemble) != before:
-        raise Unexpected(f"what was refused has changed {before} into {members(ensemble)}")
+        raise Unexpected(f"a rejected request has changed {before} into {members(ensemble)}")
     # Two valid requests. The response is the configuration, and its version is the transaction's zxid. An observer that
     # does not exist is harmless.
     for through in (leader, follower):
@@ -234,7 +234,7 @@ def refusals(ensemble, load):
             raise Unexpected(f"a phantom observer: {err}, {text}")
         version = int(text.rpartition("version=")[2], 16)
         if ask(ensemble, through, leaving="9", version=version + 1)[0] != -103:
-            raise Unexpected("another version was taken for the present one")
+            raise Unexpected("a wrong version was accepted")
         err, text = ask(ensemble, through, leaving=" 9 ,, 77", version=version)
         if err != OK or "server.9" in text or int(text.rpartition("version=")[2], 16) <= version:
             raise Unexpected(f"it leaves: {err}, {text}")

@@ -4,7 +4,7 @@ same invariants after each one (see load.py and history.py).
     @scenario(size=3, network="namespaces")
     def leader_cut_off(ensemble, load):
         "The leader reaches no one."
-        ...                                # may return a word for the table
+        ...                                # may return a note for the table
 
     sys.exit(run("ensemble", SCENARIOS, __doc__))
 
@@ -78,14 +78,14 @@ def scenario(into, *, size=3, network="loopback", observers=(), sure_sync=True, 
 def arguments(about):
     parser = argparse.ArgumentParser(description=about, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kinds", default="zoo,zoo,zoo", help="zoo or apache, one for each server; repeated for larger ensembles")
-    parser.add_argument("--stand-in", choices=["apache", "zoo"], help="all servers are of this kind, whatever they should be")
+    parser.add_argument("--stand-in", choices=["apache", "zoo"], help="use this kind for all servers, regardless of the scenario")
     parser.add_argument("--only", action="append", help="scenarios whose names contain this")
     parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--long", action="store_true", help="also those that are left out of the quick set")
+    parser.add_argument("--long", action="store_true", help="also run the scenarios that the quick set omits")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
-    parser.add_argument("--parallel", type=int, default=1, metavar="N", help="so many scenarios at a time")
+    parser.add_argument("--parallel", type=int, default=1, metavar="N", help="run this many scenarios at a time")
     parser.add_argument("--one", metavar="NAME/ROUND", help=argparse.SUPPRESS)       # used by --parallel
-    parser.add_argument("--keep", action="store_true", help="keep the folders of what failed")
+    parser.add_argument("--keep", action="store_true", help="keep the folders of failed scenarios")
     parser.add_argument("--list", action="store_true")
     return parser
 
@@ -105,7 +105,7 @@ def run(title, scenarios, about, options=None):
     chosen = [each for each in scenarios if (each.quick or options.long or options.only)
               and (not options.only or any(word in each.name for word in options.only))]
     if not chosen:
-        print("no scenario is named like that; --list names them", file=sys.stderr)
+        print("no scenario matches; see --list", file=sys.stderr)
         return 2
     refusal = namespaces_permitted() if any(each.network == "namespaces" for each in chosen) else None
     if refusal:

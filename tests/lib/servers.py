@@ -179,7 +179,7 @@ class Server:
         deadline = time.monotonic() + seconds_max
         while True:
             if self.process.poll() is not None:
-                raise RuntimeError(f"{self.name} ended with {self.process.returncode} at its start:\n{self.log_tail()}")
+                raise RuntimeError(f"{self.name} ended with {self.process.returncode} during startup:\n{self.log_tail()}")
             if self.serves():
                 return
             if time.monotonic() > deadline:

@@ -88,7 +88,7 @@ def client_of(ensemble, identity, **more):
             return Client(host, port, connect_seconds=5.0, **more)
         except (Gone, Refused):
             return None
-    return ensemble.wait(f"server {identity} takes a session", connected)
+    return ensemble.wait(f"server {identity} accepts a session", connected)
 
 
 def fence(client):
@@ -178,7 +178,7 @@ def largest_records(ensemble, client, top):
     """The largest record that a request can cause, of each kind."""
     def ask(what, op, body, due=OK):
         if len(body) + 8 > REQUEST_MAX:
-            raise Wrong(f"{what}: a request of {len(body)} bytes is longer than any server takes")
+            raise Wrong(f"{what}: a request of {len(body)} bytes is longer than any server accepts")
         must(ensemble, due, client.ask(op, body)[1], f"{top}: the error of {what}")
     data = b"x" * (REQUEST_MAX - 200)
     ask("a create with much data", Op.CREATE, create_body(f"{top}/data", data, OPEN, 0))
@@ -229,7 +229,7 @@ def largest(ensemble, load):
     leads(ensemble, 3)
     ensemble.kill(1, 2)
     back(ensemble, load, 1, 2)
-    return "Apache's followers took all records"
+    return "Apache's followers accepted all records"
 
 
 # --- leadership ------------------------------------------------------------------------------------------
@@ -288,7 +288,7 @@ def write_much(ensemble, identity):
     for op in ([set_data_body("/much", b"x" * 900_000, -1)] * 80, [set_data_body("/much", b"x", -1)] * (COMMIT_LOG + 200)):
         for zxid, err, _ in client.ask_all(Op.SET_DATA, op, window=8 if len(op) == 80 else 200):
             if err != OK:
-                raise Wrong(f"writing much: error {err}")
+                raise Wrong(f"bulk write: error {err}")
     client.end()
 
 
@@ -342,7 +342,7 @@ def truncate(ensemble, load):
         client = client_of(ensemble, identity)
         fence(client)
         if client.get("/marker")[1] == marker:
-            raise Wrong(f"what was never acknowledged, and truncated, is on {identity}")
+            raise Wrong(f"an unacknowledged, truncated write exists on {identity}")
         client.end()
 
 
@@ -468,7 +468,7 @@ def replacement(ensemble, load, kinds, keeps_data=False):
             load.progress()
             back(ensemble, load, identity)
             if keeps_data and ensemble[identity].kind == "zoo" and "imported version-2" not in ensemble[identity].log():
-                raise Wrong(f"{ensemble[identity].name} did not begin with the data of the server before")
+                raise Wrong(f"{ensemble[identity].name} did not start with its predecessor's data")
         variety(ensemble)
 
 

@@ -111,11 +111,11 @@ def check_page(page, folder, screenshot):
     with open(page) as text:
         source = text.read()
     addresses = re.findall(r"(?:https?|wss?|ftp):|//[a-z0-9-]+\.[a-z]", source)
-    assert not addresses, f"the page names addresses: {addresses}"
+    assert not addresses, f"the page contains URLs: {addresses}"
 
     net_log = os.path.join(folder, "net.json")
     dom, said = browse(page, folder, "--enable-logging=stderr", f"--log-net-log={net_log}", "--dump-dom")
-    assert "CONSOLE" not in said, f"the page has something to say:\n{said}"
+    assert "CONSOLE" not in said, f"the page logged messages:\n{said}"
     shown = Page()
     shown.feed(dom)
     for figure in ("percentiles", "throughput", "latency"):
@@ -130,7 +130,7 @@ def check_page(page, folder, screenshot):
             if figure == "percentiles":
                 assert all(a[1] >= b[1] for a, b in zip(points, points[1:])), f"{name}: a percentile below the one before"
     assert NAME in shown.cells, "the run's name is not on the page as it was given"
-    assert not shown.references, f"the page refers to something: {shown.references}"
+    assert not shown.references, f"the page refers to external resources: {shown.references}"
     assert shown.bold == 0, "a run's name became markup"
 
     asked = requests_of_page(net_log)

@@ -152,7 +152,7 @@ def arguments():
     parser.add_argument("--left", default="apache")
     parser.add_argument("--right", "--ours", default="zoo")
     parser.add_argument("--zoo-key", action="append", default=[], metavar="KEY=VALUE",
-                        help="a zoo.cfg key for ours alone (say another number of shards)")
+                        help="a zoo.cfg key for our server only, such as the number of shards")
     parser.add_argument("--only", action="append", default=[], metavar="PATTERN")
     parser.add_argument("--config", action="append", default=[], choices=list(CONFIGS))
     parser.add_argument("--accepted", default=os.path.join(HERE, "accepted.txt"))
@@ -254,7 +254,7 @@ def main():
     full_run = not alone and not options.only and not options.config and options.right == "zoo"
     if full_run:
         for rule in unused:
-            print(f"FAILED accepted.txt:{rule['line']} matches nothing any more: {rule['text']}")
+            print(f"FAILED accepted.txt:{rule['line']} no longer matches anything: {rule['text']}")
         failed += len(unused)
     if options.record:
         with open(options.record, "w") as file:

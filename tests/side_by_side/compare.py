@@ -66,7 +66,7 @@ class Accepted:
                     continue
                 parts = [part.strip() for part in line.split(" | ")]
                 if len(parts) != 6 or not parts[5]:
-                    raise SystemExit(f"{file}:{number}: six parts with ` | ` between them, the last the reason")
+                    raise SystemExit(f"{file}:{number}: expected six parts separated by ` | `, with the reason last")
                 patterns = [re.compile(".*".join(map(re.escape, part.split("*"))), re.DOTALL) for part in parts[:5]]
                 self.rules.append({"line": number, "text": line, "reason": parts[5], "patterns": patterns, "used": 0})
 

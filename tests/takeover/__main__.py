@@ -198,14 +198,14 @@ def chosen_cases(options, there):
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--releases", help="of Apache, as in 3.8,3.9 (default: all that are there)")
-    parser.add_argument("--cases", help="words in the names of cases")
-    parser.add_argument("--kills", type=int, default=0, metavar="N", help="so many more kills at random moments, with each release")
+    parser.add_argument("--releases", help="Apache releases, as in 3.8,3.9 (default: all installed)")
+    parser.add_argument("--cases", help="only the cases whose names contain one of these words")
+    parser.add_argument("--kills", type=int, default=0, metavar="N", help="the number of extra kills at random times, per release")
     parser.add_argument("--all", action="store_true", help="every case with every release")
     parser.add_argument("--long", action="store_true", help="also the cases that take minutes")
     parser.add_argument("--other", default="zoo", help="what is compared with Apache: zoo, or a release")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
-    parser.add_argument("--keep", action="store_true", help="keep the folders of what differs")
+    parser.add_argument("--keep", action="store_true", help="keep the folders of cases that differ")
     parser.add_argument("--list", action="store_true")
     return parser.parse_args()
 

@@ -66,7 +66,7 @@ def round_trip(release, place):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--releases", help="of Apache, as in 3.8,3.9 (default: all that are there)")
+    parser.add_argument("--releases", help="Apache releases, as in 3.8,3.9 (default: all installed)")
     options = parser.parse_args()
     failed, passed, begin = 0, 0, time.monotonic()
     with tempfile.TemporaryDirectory(prefix="zoo-export-", dir=os.environ.get("ZOO_TEST_TMP")) as place:

@@ -142,7 +142,7 @@ def with_server(release, folder, config, work):
 
 def must(err, due=OK):
     if err != due:
-        raise RuntimeError(f"the folder could not be made: error {err}, {due} was due")
+        raise RuntimeError(f"cannot create the folder: error {err}, {due} was expected")
 
 
 def every_kind(host, release):

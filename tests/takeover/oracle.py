@@ -92,7 +92,7 @@ def last_error(log):
         return ours[1][:300]
     causes = re.findall(r"^(?:Caused by: )?[\w.$]+(?:Exception|Error)(?:: .+)?$", log, re.M)
     errors = re.findall(r"^.*\b(?:ERROR|error|FATAL)\b.*$", log, re.M)
-    lines = causes or errors or log.strip().splitlines() or ["it said nothing"]
+    lines = causes or errors or log.strip().splitlines() or ["no output"]
     return lines[-1].strip()[:300]
 
 

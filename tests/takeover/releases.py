@@ -80,7 +80,7 @@ def main():
         try:
             fetch(release)
         except (subprocess.CalledProcessError, RuntimeError, ValueError, OSError, tarfile.TarError) as error:
-            print(f"{release} could not be had: {error}", flush=True)
+            print(f"{release} could not be fetched: {error}", flush=True)
             failed = True
     there = releases()
     for release in there:

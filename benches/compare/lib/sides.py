@@ -122,7 +122,7 @@ class One:
             except (Gone, Refused):
                 pass
             if not self.server.alive():
-                raise RuntimeError(f"{self.kind} ended at its start:\n{self.server.log_tail()}")
+                raise RuntimeError(f"{self.kind} exited during startup:\n{self.server.log_tail()}")
             if time.monotonic() - begin > START_SECONDS_MAX:
                 raise RuntimeError(
                     f"{self.kind} did not answer a read within {START_SECONDS_MAX:.0f} s:\n{self.server.log_tail()}"

@@ -128,7 +128,7 @@ class Stages:
             for name, times in least.items():
                 self.samples.add("lone", name, statistics.median(times))
             alone, apart = (statistics.median(times) for times in least.values())
-            beside = f"  the device {statistics.median(devices):.0f} us, the least server {alone:.0f} us, with a thread for the log {apart:.0f} us"
+            beside = f"  the device {statistics.median(devices):.0f} us, the minimal server {alone:.0f} us, with a thread for the log {apart:.0f} us"
         self.say(f"{'lone':14} {kind:7} {statistics.median(medians):>8.0f} us{beside}")
 
     def _lone_us(self, server, label, warm_up):
@@ -271,7 +271,7 @@ class Stages:
             if which == "with":
                 self.samples.add("snapshot share", kind, watch.share)
             elif watch.count:
-                raise RuntimeError(f"{watch.count} snapshots were written in the measurement without")
+                raise RuntimeError(f"{watch.count} snapshots were written in the run without snapshots")
             self.say(
                 f"{'snapshot':14} {kind:7} {which:7} p99 {p99:,.0f} us  max {result['latency_us']['max']:,.0f} us  "
                 f"({watch.count} snapshots, {100 * watch.share:.0f} % of the time)"

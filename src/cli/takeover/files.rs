@@ -94,7 +94,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             Ok(sibling) => return symlink(sibling, folder),
             Err(error) => tracing::warn!(
                 target: "import",
-                link = %place.display(), %error, "cannot export next to the link's target, replacing the link with a folder"
+                link = %place.display(), %error, "cannot export next to the symlink's target, replacing the symlink with a folder"
             ),
         }
     }

@@ -124,7 +124,7 @@ impl Links {
                     self.events.taken().await;
                 }
                 Err(error) => {
-                    tracing::warn!(target: "ensemble", %error, "a learner could not be accepted");
+                    tracing::warn!(target: "ensemble", %error, "cannot accept a learner connection");
                     sleep(RETRY).await;
                 }
             }

@@ -379,7 +379,7 @@ impl Votes {
                 Err(error) => {
                     tracing::warn!(
                         target: "ensemble",
-                        %error, "a connection to the election port could not be accepted"
+                        %error, "cannot accept an election connection"
                     );
                     sleep(ACCEPT_PAUSE).await;
                 }

@@ -41,8 +41,8 @@ const SCHEME_LOGGED_MAX: usize = 32;
 const LEN: usize = 4;
 
 impl Shard {
-    /// Handles and removes the requests in `received`, which arrived at `now`: at least one, then more until
-    /// `turn_end`.
+    /// Handles the requests in `received`, which arrived at `now`, and removes them. It stops at `turn_end`, but always
+    /// handles at least one.
     pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
         let is_held = turn_end > state.lease;

@@ -65,7 +65,7 @@ impl Rounds {
         self.bytes += bytes;
     }
 
-    /// Whether large answers have to wait.
+    /// Whether the round is full, so that large responses have to wait.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= ROUND_BYTES
     }

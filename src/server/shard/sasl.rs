@@ -35,7 +35,7 @@ impl State {
                     Ok(Step::Proved { user, token }) => {
                         tracing::debug!(
                             target: "client",
-                            peer = %connection.peer, session = %connection.session, user, "authenticated"
+                            peer = %connection.peer, session = %connection.session, user, "SASL login succeeded"
                         );
                         match connection.identities.add(auth::sasl_identities(&user, &options.auth)) {
                             Ok(()) => (ErrorCode::OK, Some(token)),

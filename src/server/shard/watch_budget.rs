@@ -49,7 +49,7 @@ impl State {
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, session = %connection.session, bytes,
-                "watches use too much memory, closing the connection with the most"
+                "watches use too much memory, closing the connection with the most watches"
             );
             connection.give_up();
             freed += bytes;

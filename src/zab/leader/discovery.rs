@@ -48,7 +48,7 @@ impl Leader {
         }
         self.limit_strangers();
         if is_collecting {
-            // A non-member does not affect the epoch, so the chosen epoch may be too low for it to join.
+            // Only members raise the epoch. A non-member with a higher accepted epoch may thus be unable to join.
             if self.options.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }

@@ -49,8 +49,8 @@ impl Leader {
         followers.map(|link| link.server).chain([self.options.my_id])
     }
 
-    /// Gives a configuration without a version the start of this epoch as its version. It then wins over the initial
-    /// configurations of joining servers (ZOOKEEPER-1783).
+    /// If the configuration has no version, sets its version to the first zxid of this epoch. It then takes precedence
+    /// over the initial configurations of joining servers (ZOOKEEPER-1783).
     pub(super) fn name_first_configuration(&mut self) {
         if self.options.reconfig_enabled && self.options.newest().version == 0 {
             let mut established = Membership::clone(&self.options.membership);

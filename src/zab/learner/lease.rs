@@ -1,5 +1,5 @@
-//! The learner's lease: until when it may answer reads. A learner lags behind the end of a session by at most two
-//! ticks.
+//! The learner's lease, which limits how long it may answer reads. A learner may keep answering an ended session for at
+//! most two ticks.
 //!
 //! A packet from the leader does not show that this server is up to date. The packet may have waited in a backlog, or
 //! in the socket while this process was suspended. So the learner sends the leader a lease request every half tick. The

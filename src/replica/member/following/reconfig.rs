@@ -121,9 +121,9 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     tracing::error!(
         target: "ensemble",
         %text,
-        "the ensemble was reconfigured, and reconfigEnabled is false on this server, so it cannot take part; set \
-         reconfigEnabled=true on all servers and restart this one, or add the line version={version:x} to the members in its \
-         zoo.cfg if they are right"
+        "cannot join the reconfigured ensemble because reconfigEnabled is false on this server. Set \
+         reconfigEnabled=true on all servers and restart this one. Or, if the members in its zoo.cfg are correct, \
+         add the line version={version:x} to them"
     );
     false
 }

@@ -34,8 +34,8 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "session password key withdrawn because a server does not support it or has zoo.sessionPasswords=apache; \
-                 closing connections so that clients get Apache-compatible passwords"
+                "session password key withdrawn, closing connections so that clients get Apache-compatible passwords: \
+                 a server does not support the key or has zoo.sessionPasswords=apache"
             );
             clients::close_users_of_key(core);
         }
