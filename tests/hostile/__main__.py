@@ -1,12 +1,12 @@
-"""Attacks by clients and by strangers at the ports of the ensemble: none of them harms anybody else.
+"""Attacks by clients, and by unknown servers on the ensemble's ports. No attack may harm other clients.
 
     tests/py hostile                   all attacks
     tests/py hostile quota watches     those whose names contain one of the words
     tests/py hostile --once ...        does not repeat attacks that fail
     tests/py hostile --list
 
-An attack that fails is repeated on a new server, up to three times in all; it has failed if it fails each time. Environment: as
-tests/lib/servers.py.
+A failed attack is repeated on a new server, and counts as failed only if all three attempts fail. For environment
+variables, see tests/lib/servers.py.
 """
 
 import os
@@ -22,7 +22,7 @@ ATTEMPTS = 3
 
 
 class Grounds:
-    """The arena that is in use. Only one exists at a time: the machine is small."""
+    """The current arena. Only one exists at a time, because the machine is small."""
 
     def __init__(self):
         self.arena = None
@@ -40,7 +40,7 @@ class Grounds:
 
 
 def attempt(grounds, kind, function):
-    """None, or the harm that was done and what the servers said last."""
+    """Returns None, or the harm that was done and the servers' last log lines."""
     try:
         arena = grounds.enter(kind)
         arena.figures.clear()
@@ -69,8 +69,8 @@ def main():
         print(f"no attack has one of {words} in its name; --list names them", file=sys.stderr)
         return 2
     grounds, failed, worst = Grounds(), [], (0.0, "none")
-    # The first server starts the threads that start all others, now, with the full priority. What the attackers themselves compute is not
-    # to delay them.
+    # The first server creates the threads that start all later servers, so start it now, at full priority. The
+    # attackers' own computation must not delay the servers.
     grounds.enter(chosen[0][1])
     os.nice(5)
     start = time.monotonic()

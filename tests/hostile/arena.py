@@ -1,15 +1,16 @@
-"""What the attacks share: the servers that they attack, the victims that measure their latency meanwhile, and what must hold.
+"""Helpers for the attacks: the servers under attack, the victims that measure latency, and the checks.
 
-An attack is a function with one line of text that says what it does and what must hold. It is given the arena that it asks for:
+An attack is a function whose one-line docstring states what it does and what must hold. It receives the arena that it
+asks for:
 
     @attack(Standalone)
     def one_attack(arena):
         \"\"\"200 KB of nonsense in a quota: writes below it take no longer.\"\"\"
         arena.check_latency(lambda: ...)
 
-No absolute times are judged, because machines differ and do other things as well. `check_latency` alternates quiet and attacked
-phases: what the victims wait in the attacked ones may be `DELAY_MAX` longer than in the quiet ones. Time in which nobody gave the
-server a core does not count (see victim.py).
+The checks use no absolute times, because machines differ and have other load. `check_latency` alternates quiet and
+attack phases. The victims' latency may be at most `DELAY_MAX` higher in the attack phases. Time in which the server
+waited for a core does not count (see victim.py).
 """
 
 import contextlib
@@ -34,7 +35,7 @@ QUIET_SECONDS = (0.2, 0.5)
 WAIT_SECONDS_MAX = 20.0
 KINDS = ("ping", "read", "write")
 SESSION_MS = 40_000
-# Growth that is not the attack's: caches, the log, the allocator's spare memory.
+# Growth that the attack does not cause: caches, the log, the allocator's spare memory.
 MEMORY_MB = 48
 
 ATTACKS = []
@@ -60,7 +61,7 @@ def check(holds, harm):
 
 
 def wait_for(what, condition, seconds_max=WAIT_SECONDS_MAX):
-    """Waits until `condition()` is true and returns what it gave."""
+    """Waits until `condition()` returns a true value, and returns that value."""
     deadline = time.monotonic() + seconds_max
     while not (value := condition()):
         check(time.monotonic() < deadline, f"not within {seconds_max:.0f} s: {what}")
@@ -91,7 +92,7 @@ class Victim:
         return list(SAMPLE.iter_unpack(self.process.stdout.read(struct.unpack(">I", head)[0])))
 
     def worst_between(self, start, end):
-        """The longest latency of each kind among the requests that were under way between `start` and `end`."""
+        """Returns the highest latency of each kind among the requests in flight between `start` and `end`."""
         samples = [sample for sample in self.samples if sample[2] != WAITING]
         deadline = time.monotonic() + WAIT_SECONDS_MAX
         while {kind for kind, sent, _ in samples if sent > end} != {0, 1, 2}:
@@ -132,7 +133,7 @@ class Arena:
             victim.end()
 
     def last_words(self, lines_max=2):
-        """The last warnings and errors in the servers' logs."""
+        """Returns the last warnings and errors in the servers' logs."""
         parts = []
         for server in self.servers:
             lines = [line for line in server.log_tail().splitlines() if any(word in line for word in ("WARN", "ERROR", "panicked"))]
@@ -149,7 +150,7 @@ class Arena:
         self.victims = self.new_victims()
 
     def worst_during(self, action):
-        """What the victims waited at most, by kind, while `action()` ran."""
+        """Returns the victims' highest latency of each kind while `action()` ran."""
         start, gone = time.monotonic(), None
         try:
             action()
@@ -164,7 +165,7 @@ class Arena:
         """Others wait at most `DELAY_MAX` longer while `strike()` runs, in most of the rounds."""
         quiet, attacked, seconds = [], [], 0.0
         for _ in range(rounds):
-            self.worst_during(lambda: None)  # what came before is over
+            self.worst_during(lambda: None)  # discard earlier samples
             pause = min(max(seconds, QUIET_SECONDS[0]), QUIET_SECONDS[1])
             quiet.append(self.worst_during(lambda: time.sleep(pause))[0])  # a phase without an attack
             worst, seconds = self.worst_during(strike)
@@ -176,8 +177,8 @@ class Arena:
                   f"a {kind} of others took {during * 1000:.0f} ms, without the attack {before * 1000:.0f} ms")
 
     def check_memory(self, strike, sent_mb=0.0, server=None, kept_mb=None):
-        """`strike()` costs the server no more than what it sends, four times, and `MEMORY_MB`. If `kept_mb` is given, no more than
-        that is left in the end."""
+        """Checks that `strike()` costs the server at most four times the bytes that it sends, plus `MEMORY_MB`. If
+        `kept_mb` is given, at most that much may remain afterwards."""
         server = server or self.servers[0]
         before = memory(server, "VmRSS")
         forget_peak(server)
@@ -189,7 +190,7 @@ class Arena:
                      lambda: memory(server, "VmRSS") - before <= kept_mb, 5.0)
 
     def check_unharmed(self):
-        """All servers live, nothing in them has panicked, and the victims are served."""
+        """Checks that all servers run, none has panicked, and the victims are served."""
         for server in self.servers:
             check(server.alive(), f"{server.name} has ended:\n{server.log_tail()}")
             check("panicked" not in server.log_tail(1 << 24), f"{server.name} has panicked:\n{server.log_tail()}")
@@ -251,19 +252,19 @@ def connect(server, **more):
 
 
 def memory(server, key):
-    """A number of /proc/PID/status in MB."""
+    """Returns a value from /proc/PID/status, in MB."""
     with open(f"/proc/{server.pid}/status") as file:
         return int(next(line for line in file if line.startswith(f"{key}:")).split()[1]) / 1024
 
 
 def forget_peak(server):
-    """VmHWM begins anew."""
+    """Resets the peak memory (VmHWM)."""
     with open(f"/proc/{server.pid}/clear_refs", "w") as file:
         file.write("5")
 
 
 def fill(client, parent, count, flags=0, name="{}"):
-    """Creates `parent` and so many children, a thousand in each request."""
+    """Creates `parent` and this many children, a thousand per request."""
     err, _ = client.create(parent)
     check(err in (OK, NODE_EXISTS), f"{parent} could not be created: {err}")
     tail = create_body("", b"", OPEN, flags)[4:]

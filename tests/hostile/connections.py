@@ -1,4 +1,4 @@
-"""Connections that say nothing, little, slowly, something else, or too much, with and without TLS."""
+"""Connections that send nothing, too little, too slowly, garbage or too much, with and without TLS."""
 
 import contextlib
 import itertools
@@ -11,7 +11,7 @@ from tests.lib.client import Gone
 from tests.lib.frames import CLOSED, SILENT, Op, Socket, connect_request, frame, i32, i64, path_watch, request, string
 
 MAX = 0xf_ffff
-SILENT_SECONDS = 0.5        # so long an attacker that does nothing more is there
+SILENT_SECONDS = 0.5        # how long an idle attacker stays connected
 
 
 def stay(seconds=SILENT_SECONDS):
@@ -20,7 +20,7 @@ def stay(seconds=SILENT_SECONDS):
 
 @contextlib.contextmanager
 def sockets(server, count, port=None):
-    """So many connections that end without a word."""
+    """Opens this many connections, which later close without sending anything more."""
     made = [Socket(server.host, port or server.port) for _ in range(count)]
     try:
         yield made
@@ -33,7 +33,7 @@ def sockets(server, count, port=None):
 
 @attack(Standalone)
 def one_byte_at_a_time(arena):
-    """300 connections send a session's opening and a request byte by byte: nobody waits, little memory is used."""
+    """300 connections send a handshake and a request byte by byte: no delay for others, and little memory."""
     said = frame(connect_request(timeout=10_000)) + frame(request(1, Op.EXISTS, path_watch("/", False)))
 
     def strike():
@@ -61,7 +61,7 @@ def announced_and_not_sent(arena):
 
 @attack(Standalone)
 def announced_counts(arena):
-    """Vectors and buffers with negative and huge counts, everywhere in the protocol: an error or an end, without memory for them."""
+    """Negative and huge lengths of vectors and buffers, in every request: an error or a close, and no allocation."""
     prefixes = [(Op.CREATE, string("/v") + i32(0)), (Op.CREATE, string("/v")), (Op.CREATE, b""), (Op.CREATE2, string("/v") + i32(0)),
                 (Op.SET_ACL, string("/victim")), (Op.SET_DATA, string("/victim")), (Op.AUTH, i32(0)), (Op.AUTH, i32(0) + string("digest")),
                 (Op.SASL, b""), (Op.RECONFIG, b""), (Op.RECONFIG, string("a") + string("b")), (Op.GET_EPHEMERALS, b"")]
@@ -87,7 +87,7 @@ def announced_counts(arena):
 
 
 def ask_unread(arena, words, connections):
-    """Each word on so many connections that do not read the answer."""
+    """Sends each command on this many connections, which do not read the response."""
     def strike():
         for word in words:
             with sockets(arena.server, connections) as silent:
@@ -99,7 +99,7 @@ def ask_unread(arena, words, connections):
 
 @attack(Standalone)
 def four_letters_that_nobody_reads(arena):
-    """With 1,000 connections, `cons`, `dump`, `mntr`, `stat` and `srvr` are asked for 200 times each and not read: nobody waits."""
+    """With 1,000 connections, 200 unread responses each to `cons`, `dump`, `mntr`, `stat` and `srvr` delay no one."""
     others = [arena.client() for _ in range(1000)]
     strike = ask_unread(arena, (b"cons", b"dump", b"mntr", b"stat", b"srvr"), 200)
     arena.check_latency(strike, rounds=2)
@@ -110,7 +110,7 @@ def four_letters_that_nobody_reads(arena):
 
 @attack(Standalone)
 def watch_lists_that_nobody_reads(arena):
-    """With 50,000 watches, `wchp` and `wchc` are asked for 20 times each and not read: nobody waits."""
+    """With 50,000 watches, 20 unread responses each to `wchp` and `wchc` delay no one."""
     client = arena.client()
     for start in range(0, 50_000, 1000):
         client.ask_all(Op.ADD_WATCH, [string(f"/watched/{n:030}") + i32(0) for n in range(start, start + 1000)], window=1000)
@@ -120,7 +120,7 @@ def watch_lists_that_nobody_reads(arena):
 
 @attack(Standalone)
 def garbage_at_the_client_port(arena):
-    """HTTP, TLS, zeros, ones, frames of 0 and -1 bytes, half words, on 1,000 connections: each of them ends, nobody waits."""
+    """1,000 connections send HTTP, TLS, zeros, ones, lengths 0 and -1, or partial commands: all are closed, no delay."""
     garbage = [b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(508), bytes(5000),
                b"\xff" * 5000,
                i32(0) * 1000, i32(-1), i32(MAX + 1) + bytes(100), b"ruok" * 1000, b"rupk\n", frame(b""), frame(bytes(44)) * 100]
@@ -143,7 +143,7 @@ def tls():
 
 
 def client_hello():
-    """The first bytes of a handshake, and the object that goes on with it."""
+    """Returns the first bytes of a handshake, and the object that continues it."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     session = tls().wrap_bio(incoming, outgoing)
     with contextlib.suppress(ssl.SSLWantReadError):
@@ -170,7 +170,7 @@ def handshakes_at_once(arena):
 
 @attack(Standalone)
 def handshakes_in_pieces(arena):
-    """300 handshakes arrive byte by byte, stop in the middle or turn into garbage: nobody waits."""
+    """300 handshakes arrive byte by byte, stop in the middle or turn into garbage: no delay for others."""
     hello = client_hello()
 
     def strike():
@@ -185,7 +185,7 @@ def handshakes_in_pieces(arena):
 
 @attack(Standalone)
 def broken_records_while_answers_wait(arena):
-    """A TLS client asks for 50 MB, reads nothing and sends broken records: its connection ends, and nothing else."""
+    """A TLS client requests 50 MB, reads nothing and sends corrupted records: only its connection is closed."""
     client = arena.client()
     client.create("/mega", bytes(1_000_000))
     broken = [b"\x17\x03\x03\x00\x20" + bytes(32), b"\x17\x03\x03\xff\xff" + bytes(100), b"\x15\x03\x03\x00\x02\x02\x28",

@@ -1,5 +1,5 @@
-"""Requests that are short to send and long to answer, each within jute.maxbuffer: quotas, access control lists, identities, watches,
-multis, paths, lists of children."""
+"""Requests that fit into jute.maxbuffer but are expensive to answer: quotas, access control lists, identities, watches,
+multis, paths and lists of children."""
 
 import itertools
 import string as letters
@@ -37,7 +37,7 @@ def repeat(action, times):
 
 
 def may_refuse(action):
-    """For requests that a server may answer with an error or with the end of the connection."""
+    """For requests that the server may answer with an error or by closing the connection."""
     try:
         return action()
     except Gone:
@@ -82,7 +82,7 @@ def quota_text(arena, kind):
 
 @attack(Standalone)
 def quota_statistics(arena):
-    """900 KB of text, digits, signs or separators as a quota's statistics: writes below it delay nobody."""
+    """A quota's statistics hold 900 KB of text, digits, signs or separators: writes below it delay no one."""
     quota_text(arena, "stats")
 
 
@@ -112,7 +112,7 @@ def quota_text_at_restart(arena):
 
 @attack(Standalone)
 def quota_above_many_znodes(arena):
-    """Quotas are created and deleted above 100,000 znodes, also 200 times in one multi: nobody waits while these are counted."""
+    """Quotas above 100,000 znodes are created and deleted, also 200 times in one multi: counting them delays no one."""
     client = arena.client()
     fill(client, "/many", 100_000)
     quota = "/zookeeper/quota/many"
@@ -167,7 +167,7 @@ def prove(client, user):
 
 
 def auth_entries(count):
-    """An access control list of so many entries `auth`, each different."""
+    """An access control list with this many distinct `auth` entries."""
     return i32(count) + b"".join(i32(1 + n % 31) + string("auth") + string(str(n)) for n in range(count))
 
 
@@ -176,7 +176,7 @@ def create_with(path, acls):
 
 
 def auth_expansion(arena, users, entries):
-    """A create, a setACL and a multi with many entries `auth`, on a connection with these identities."""
+    """Sends a create, a setACL and a multi with many `auth` entries, on a connection with these identities."""
     def strike():
         client = arena.client()
         for user in users:
@@ -195,13 +195,13 @@ def auth_expansion(arena, users, entries):
 
 @attack(Standalone)
 def auth_entries_of_long_identities(arena):
-    """500 entries `auth` for an identity of 900 KB: the list is refused before 450 MB are copied."""
+    """500 `auth` entries for an identity of 900 KB: the list is rejected before 450 MB are copied."""
     auth_expansion(arena, [b"u" * 900_000], 500)
 
 
 @attack(Standalone)
 def auth_entries_of_many_identities(arena):
-    """10,000 entries `auth` for 100 identities: a million entries are refused before they are made."""
+    """10,000 `auth` entries for 100 identities: the list is rejected before it expands to a million entries."""
     auth_expansion(arena, [b"%d" % n for n in range(100)], 10_000)
 
 
@@ -221,7 +221,7 @@ def long_list_in_each_operation(arena):
 
 
 def use_a_thousand_credentials(server):
-    """As a gateway does that acts for its users."""
+    """Uses many credentials, like a gateway that acts for its users."""
     client, other = connect(server), connect(server)
     for number in range(1000):
         check(prove(client, b"user%d" % number), f"credential {number + 1} was refused")
@@ -237,7 +237,7 @@ def use_a_thousand_credentials(server):
 
 @attack(Standalone)
 def credentials_without_end(arena):
-    """A connection may add 1,000 credentials and use them. Megabytes of them may be refused, but are not kept without a bound."""
+    """A connection may add and use 1,000 credentials. Megabytes of them may be rejected, and their memory is bounded."""
     use_a_thousand_credentials(arena.server)
     before = memory(arena.server, "VmRSS")
 
@@ -269,7 +269,7 @@ def identities_through_a_follower(arena):
 
 @attack(Members)
 def auth_entries_through_a_follower(arena):
-    """A client of a follower asks for a list that is long only on the leader: nobody's connection ends, no server runs out of memory."""
+    """A follower's client sends an ACL that expands only on the leader: no connection closes, and memory suffices."""
     def strike():
         client = connect(arena.followers[0])
         may_refuse(lambda: prove(client, b"u" * 500_000))
@@ -300,7 +300,7 @@ def watches_on_long_paths(arena):
 
 @attack(Standalone)
 def watches_set_again(arena):
-    """SetWatches2 with 80,000 paths, existing and missing, old and new: events and watches in proportion, nobody waits."""
+    """SetWatches2 with 80,000 paths (existing, missing, old, new): proportional events and watches, and no delay."""
     client = arena.client()
     fill(client, "/watched", 1000)
     paths = [f"/watched/{n % 1000}" if n % 2 else f"/{n}" for n in range(80_000)]
@@ -370,7 +370,7 @@ def multi_that_fails_at_its_end(arena):
 
 
 def ask_together(clients, op, body, times=1):
-    """Each client sends the request so many times before any of them reads."""
+    """Each client sends the request this many times before any of them reads."""
     for client in clients * times:
         client.push(op, body)
     for client in clients * times:
@@ -388,7 +388,7 @@ def large_multis_of_many_clients(arena):
 
 @attack(Standalone)
 def multi_read_of_large_znodes(arena):
-    """A short multiRead lists 4,000 children 3,000 times, or reads 1 MB 200 times: nobody waits for it."""
+    """A short multiRead lists 4,000 children 3,000 times, or reads 1 MB 200 times: no delay for others."""
     client = arena.client()
     fill(client, "/listed", 4000, name="{:x}")
     client.set("/listed", b"x" * BIG)
@@ -399,7 +399,7 @@ def multi_read_of_large_znodes(arena):
 
 @attack(Standalone)
 def multi_of_checks(arena):
-    """50,000 checks or reads in one request, and again: nobody waits for them."""
+    """Repeated requests with 50,000 checks or reads each: no delay for others."""
     client = arena.client()
     checks = multi_body([(Op.CHECK, path_version("/", -1))] * 50_000)
     reads = multi_body([(Op.GET_CHILDREN, path_watch("/", False))] * 60_000)
@@ -410,7 +410,7 @@ def multi_of_checks(arena):
 
 @attack(Standalone)
 def empty_multis(arena):
-    """300,000 multis without an operation, 10,000 at once: nobody waits for them."""
+    """300,000 empty multis, 10,000 at a time: no delay for others."""
     client = arena.client()
     many = frame(request(7, Op.MULTI, multi_body([]))) * 10_000
 
@@ -424,7 +424,7 @@ def empty_multis(arena):
 
 @attack(Standalone)
 def deep_paths(arena):
-    """Paths of 500,000 levels in every operation, and changes 2,000 levels below a recursive watch: nobody waits for them."""
+    """Paths of 500,000 levels in every operation, and changes 2,000 levels below a recursive watch: no delay for others."""
     client = arena.client()
     deep = "/a" * 490_000
     paths = [deep, "/" * 900_000, "/." * 450_000, "/zookeeper/quota" + deep]
@@ -446,7 +446,7 @@ def deep_paths(arena):
 
 @attack(Standalone)
 def children_that_nobody_reads(arena):
-    """40 clients list 50,000 children with long names and do not read: little memory, no delay, all of it is given back."""
+    """40 clients list 50,000 children with long names and do not read: no delay, and little memory, which is released."""
     client = arena.client()
     fill(client, "/huge", 50_000, name="{:0100}")
     one = frame(request(1, Op.GET_CHILDREN2, path_watch("/huge", False)))
@@ -455,17 +455,17 @@ def children_that_nobody_reads(arena):
         greedy = [arena.client() for _ in range(40)]
         for other in greedy:
             other.socket.send(one * 50)
-        time.sleep(0.5)  # so long the server may prepare answers
+        time.sleep(0.5)  # gives the server time to prepare responses
         for other in greedy:
             other.socket.close(reset=True)
-    # One answer of 5 MB for each, and none beyond.
+    # Allow one response of 5 MB per client, and no more.
     arena.check_memory(strike, 40 * 5 / 4, kept_mb=100)
     arena.check_latency(strike, rounds=2)
 
 
 @attack(Standalone)
 def questions_about_everything(arena):
-    """getAllChildrenNumber, getEphemerals, whoAmI and reconfig, as often and as long as they can be: nobody waits for them."""
+    """getAllChildrenNumber, getEphemerals, whoAmI and reconfig at the maximum rate and size: no delay for others."""
     client = arena.client()
     fill(client, "/e", 20_000, flags=1)
     for number in range(100):

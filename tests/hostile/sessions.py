@@ -1,4 +1,4 @@
-"""Sessions: thousands at once, with much that ends with them, and those of others."""
+"""Attacks with sessions: thousands at once, sessions with many ephemerals, and hijacking of other clients' sessions."""
 
 import functools
 
@@ -63,7 +63,8 @@ def sessions_come_and_go(arena):
 
 
 def take_over(owner, stranger, connect_anywhere):
-    """`stranger` tries to end the session of `owner`, whose id it knows; each function of `connect_anywhere` connects to one server."""
+    """`stranger` knows the id of `owner`'s session and tries to close it. Each function in `connect_anywhere` connects
+    to one server."""
     check(owner.create("/lock", flags=1)[0] == OK, "no lock")
     for session in (owner.session, stranger.session - 1):
         for password in (session_password(session), bytes(16), b"", session_password(0)):
@@ -81,7 +82,7 @@ def take_over(owner, stranger, connect_anywhere):
 
 @attack(Standalone)
 def takeover_by_the_public_algorithm(arena):
-    """The password of another's session is computed from its id, as Apache's is: the session is not taken over, its locks remain."""
+    """An attacker derives a session's password from its id, as for Apache: the takeover fails, and the locks remain."""
     take_over(arena.client(), arena.client(), [arena.client])
 
 
@@ -95,7 +96,7 @@ def takeover_in_an_ensemble(arena):
 
 @attack(Standalone)
 def pings_without_end(arena):
-    """Hundreds of thousands of pings from one client, read and not read: nobody waits for them."""
+    """One client sends hundreds of thousands of pings, with and without reading the responses: no delay for others."""
     ping, ping_answer = frame(request(-2, Op.PING)), frame(bytes(16))
 
     def strike():
@@ -110,7 +111,7 @@ def pings_without_end(arena):
 
     def strike_unread():
         client = arena.client()
-        client.socket.sock.settimeout(0.5)  # so long it is not read from any more
+        client.socket.sock.settimeout(0.5)  # after this long, the server has stopped reading
         try:
             for _ in range(50):
                 client.socket.sock.sendall(ping * 10_000)

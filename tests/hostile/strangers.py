@@ -1,10 +1,10 @@
-"""Strangers at the quorum port and the election port of an ensemble, and what they can do from there without any secret.
+"""Attacks by unauthenticated strangers on the quorum and election ports of an ensemble.
 
-Server 77 is one that no `server.N` line names. Without authentication between servers a stranger can also use the id of a member; what
-it must not reach even so is an effect that lasts.
+No `server.N` line names server 77. Without authentication between servers, a stranger can also use a member's id. Even
+then it must have no lasting effect.
 
-A script that plays such a stranger finds its connection closed. So `stranger_learner` of the shared cases prints `closed` and ends with
-code 1 instead of a verdict: the leader has refused it, as it should.
+The leader closes such a stranger's connection. So `stranger_learner` of the shared cases prints `closed` and exits with
+code 1 instead of a verdict, which is correct.
 """
 
 import contextlib
@@ -35,7 +35,7 @@ PROTOCOL = 0x10000
 SNAPSHOT_END = string("BenWasHere")
 UNNAMED = 77
 SECRET = b"the secret 4711"
-PATIENCE = 1.0              # so long a stranger waits for what it should not get
+PATIENCE = 1.0              # how long a stranger waits for data that it should not get
 
 
 def packet(kind, zxid, data=None, identities=None):
@@ -55,7 +55,7 @@ def hello(server, address=b"127.0.0.1:1"):
 
 
 class Learner:
-    """Calls itself a learner and does what one does, as far as the leader goes along."""
+    """Poses as a learner, and follows the protocol as far as the leader allows."""
 
     def __init__(self, arena, server=UNNAMED, kind=OBSERVERINFO, epoch=0):
         _, port, _ = arena.ensemble.network.ports[arena.leader.identity]
@@ -65,7 +65,7 @@ class Learner:
         self.socket.send(packet(kind, epoch << 32, learner_info(server)))
 
     def more(self):
-        """Hears some more; False if nothing comes, or the end."""
+        """Receives more bytes. Returns False on a timeout or a closed connection."""
         self.socket.sock.settimeout(PATIENCE)
         try:
             part = self.socket.sock.recv(1 << 16)
@@ -90,7 +90,7 @@ class Learner:
                     return None
 
     def join(self):
-        """Whether the leader has taken it for a learner."""
+        """Returns whether the leader has accepted it as a learner."""
         while heard := self.read():
             kind, zxid, _ = heard
             if kind == 17:  # LEADERINFO
@@ -155,25 +155,25 @@ def write_as_super(arena, server=UNNAMED):
 
 @attack(Members)
 def super_user_from_a_stranger(arena):
-    """A learner that nobody named forwards requests of the super user: they are not done."""
+    """An unlisted learner forwards requests as the superuser: they are not executed."""
     write_as_super(arena)
 
 
 class Growing(Members):
-    """An ensemble that servers may join before they are named."""
+    """An ensemble that servers may join before they are in its configuration."""
 
     config = Members.config | {"reconfigEnabled": "true"}
 
 
 @attack(Growing)
 def super_user_from_a_joining_server(arena):
-    """The same where servers may join (reconfigEnabled=true): they may follow, but are not believed that somebody is the super user."""
+    """The same with reconfigEnabled=true: joining servers may follow, but cannot claim the superuser's identity."""
     write_as_super(arena)
 
 
 @attack(Growing)
 def joining_servers_that_do_not_read(arena):
-    """20 joining servers ask for the tree and take nothing of it, while 50 MB are written: the leader does not keep them 20 times."""
+    """20 joining servers request the tree and do not read while 50 MB are written: the leader does not keep 20 copies."""
     client = connect(arena.leader)
     client.create("/written")
 
@@ -235,7 +235,7 @@ def repeated(action):
 
 @attack(Members)
 def epochs_of_a_stranger(arena):
-    """Learners promise the last epochs there are, in a leader's time and before it has its quorum: members agree on an early one."""
+    """Learners promise the highest possible epochs, before and after a leader has a quorum: members keep a low epoch."""
     epochs = (0x7ffffffe, 0x7ffffffd, 0x10000000)
     ensemble = arena.ensemble
 
@@ -249,7 +249,7 @@ def epochs_of_a_stranger(arena):
     check(ensemble.wait_settled() == arena.leader.identity, "another server leads")
 
     def promise():
-        """With the ids of the members, to whoever may be about to lead."""
+        """Sends the promise, with the members' ids, to every server that may become leader."""
         for _, quorum, _ in ensemble.network.ports.values():
             for server, epoch in zip(ensemble.ids, epochs):
                 talker = Socket("127.0.0.1", quorum)
@@ -271,7 +271,7 @@ def epochs_of_a_stranger(arena):
 
 @contextlib.contextmanager
 def held(places, count):
-    """So many silent connections to each of the (host, port); those that the server closes are opened again."""
+    """Holds this many silent connections to each (host, port), and reopens those that the server closes."""
     stop = threading.Event()
 
     def hold(host, port, is_full):
@@ -289,7 +289,7 @@ def held(places, count):
                 while len(silent) < count:
                     silent.append(Socket(host, port))
             is_full.set()
-            stop.wait(0.1)  # the pace of an attacker that comes again
+            stop.wait(0.1)  # the attacker's retry interval
         for one in silent:
             one.close()
 

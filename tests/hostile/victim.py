@@ -1,10 +1,10 @@
-"""A quiet client that measures what it waits for: victim.py HOST PORT PATH PID...
+"""A light client that measures its own latency: victim.py HOST PORT PATH PID...
 
-It repeats a ping, a read and a write of PATH, each on a connection of its own, one request at a time. For each byte on standard
-input it reports what it measured since the last one (see `arena.Victim`). It ends with its standard input.
+It repeats a ping, a read and a write of PATH, each on its own connection, one request at a time. Each byte on standard
+input makes it report its new samples (see `arena.Victim`). It exits when standard input is closed.
 
-The machine may be busy with other work, the attackers' among it. So the time does not count in which this process or a thread of the
-servers PID... could have run, but had no core: the kernel adds it up in /proc/PID/task/TID/schedstat.
+The machine may be busy with other work, including the attackers. So the latency excludes the time in which this process
+or a thread of the servers PID... waited for a core. The kernel reports that time in /proc/PID/task/TID/schedstat.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from tests.lib.frames import Op, frame, path_watch, request, set_data_body
 PAUSE_SECONDS = 0.004
 SESSION_MS = 40_000
 SAMPLE = struct.Struct(">Bdd")      # the index of the kind, when the request was sent, how long it took
-LOST, WAITING = float("inf"), -1.0  # in place of how long it took
+LOST, WAITING = float("inf"), -1.0  # special values for the latency
 
 
 class Cores:
@@ -37,7 +37,7 @@ class Cores:
     def waited(self):
         """In seconds, all threads together."""
         for file in self.nanoseconds:
-            with contextlib.suppress(ProcessLookupError):  # a thread that has ended keeps what it had
+            with contextlib.suppress(ProcessLookupError):  # an exited thread keeps its last value
                 self.nanoseconds[file] = int(os.pread(file, 100, 0).split()[1])
         return sum(self.nanoseconds.values()) / 1e9
 
@@ -50,8 +50,8 @@ class Line:
         self.request = frame(payload)
         self.sock.setblocking(False)
         self.answer = b""
-        self.sent = None            # when the request left that is not answered yet
-        self.waited = 0.0           # what the cores said then
+        self.sent = None            # when the pending request was sent
+        self.waited = 0.0           # the time spent waiting for cores at that moment
         self.due = time.monotonic()
 
     def send(self, now):
@@ -59,7 +59,7 @@ class Line:
         self.sock.send(self.request)
 
     def take(self):
-        """How long the request took, or None if its answer is not complete."""
+        """Returns the request's latency, or None if its response is incomplete."""
         try:
             part = self.sock.recv(65536)
         except OSError:
