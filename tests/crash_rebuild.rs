@@ -444,7 +444,7 @@ fn every_operation_of_a_run_that_cuts_and_replaces_can_be_the_last() {
         }
     }
     println!(
-        "{} operations {kinds:?}: {images} images, {} with the log before a change and {} behind it",
+        "{} operations {kinds:?}: {images} images, {} with the log before a change and {} after it",
         history.len(),
         either[0],
         either[1]

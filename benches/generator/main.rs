@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     let cores = cores().expect("this process runs somewhere");
     let (ours, theirs) = (cores[0], *cores.last().expect("there is one"));
     if ours == theirs {
-        println!("only one core: generator and responder share it, the figures are of both");
+        println!("only one core: generator and responder share it, so the figures include both");
     }
     let mut is_good = true;
     for (workload, connections, outstanding) in ROWS {

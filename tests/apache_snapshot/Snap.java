@@ -138,7 +138,7 @@ public class Snap {
                 BinaryInputArchive archive = new BinaryInputArchive(new DataInputStream(in));
                 SerializeUtils.deserializeSnapshot(tree, archive, sessions);
                 if (!archive.readString("signature").equals("BenWasHere") || in.read() != -1) {
-                    throw new Exception("no signature, or something behind it");
+                    throw new Exception("the signature is missing or followed by more bytes");
                 }
             }
         }

@@ -90,7 +90,7 @@ def fixed_rate(part, words):
             found[0].note = (
                 f"for comparison: while fio makes as many writes durable as our log did ({number(syncs)} /s), the same load takes "
                 f"{with_unit(nothing, 'us')} of a server that answers from templates and touches no disk ({nothing / ours:.2f} of ours), "
-                f"and whoever waits for fio's write under way waits {with_unit(waiting, 'us')}"
+                f"and waiting for fio's current write takes {with_unit(waiting, 'us')}"
             )
         return found
 

@@ -52,7 +52,7 @@ impl Turn {
 }
 
 impl State {
-    /// Records the turn's latencies after the flush. Each ends at [`Connection::given`](super::Connection).
+    /// Records the turn's latencies after the flush. Each latency ends when the response was written to the socket.
     pub(super) fn measure_turn(&mut self) {
         let Self { turn, rounds, connections, stats, .. } = self;
         for Answered { slot, op, count, received, ready } in turn.answered.drain(..) {

@@ -5,7 +5,7 @@
 //! ```text
 //! input:  u8 options | steps
 //! step:   u8 (bits 0-1: which connection; bits 2-5: 13 time goes by, 14 a batch ends, 15 the connection is lost, others: a frame)
-//! frame:  u16 length | bytes, as they come behind the length on the wire
+//! frame:  u16 length | bytes, as they follow the length on the wire
 //! ```
 //!
 //! The first two connections have a session from the start. A run depends on its input alone.

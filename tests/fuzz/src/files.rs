@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! input:  u8 flags | blocks
-//! block:  u16 (bit 15: the file ends here, no zeros behind; bits 0-12: bytes that follow, 4096 at most) | bytes
+//! block:  u16 (bit 15: the file ends here, no zeros follow; bits 0-12: bytes that follow, 4096 at most) | bytes
 //! ```
 //!
 //! A new file starts at each block that begins with a segment header, a marker or a snapshot's header frame. The file

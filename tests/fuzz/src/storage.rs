@@ -38,7 +38,7 @@ pub fn log(bytes: &[u8]) -> u64 {
                 seen += record.payload.len() as u64;
             }
             LogItem::Damaged { offset, .. } | LogItem::Torn { offset, .. } => {
-                assert!(offset <= bytes.len() as u64, "damage behind the end: {offset}");
+                assert!(offset <= bytes.len() as u64, "damage past the end: {offset}");
                 seen += offset;
             }
             LogItem::Header(_) | LogItem::Frame { .. } | LogItem::Unused { .. } => seen += 1,
@@ -51,7 +51,7 @@ pub fn log(bytes: &[u8]) -> u64 {
         let mut last = None;
         while let Ok(Some(segment)) = replay.next_segment(&mut disk) {
             for record in segment.records() {
-                assert!(last < Some(record.zxid), "{} behind {last:?}", record.zxid);
+                assert!(last < Some(record.zxid), "{} follows {last:?}", record.zxid);
                 let sequence = segment_sequence(&segment.name).expect("a segment is named so");
                 assert!(records.contains(&(sequence, record.zxid)), "recovery reads what the dump does not show");
                 last = Some(record.zxid);
