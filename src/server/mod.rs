@@ -41,4 +41,4 @@ pub mod takeover;
 #[cfg(test)]
 mod tests;
 
-pub use shard::{Findings, Gathering, Observation, Survey, Vitals};
+pub use shard::{Findings, Gathering, Observation, Reading, Survey};

@@ -109,9 +109,9 @@ fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> R
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
     let sample = lock(&context.console.history).latest()?;
-    let members = sample.vitals.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
+    let members = sample.reading.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
     let addresses = members.flat_map(|member| member.addresses.iter().map(|own| &own.quorum).chain(&member.client));
-    let names = addresses.map(|address| &address.host).chain(&sample.vitals.about.told.environment.host_name);
+    let names = addresses.map(|address| &address.host).chain(&sample.reading.about.told.environment.host_name);
     origin::check(request.headers(), names.chain(&options.policy.hosts).map(String::as_str))?;
     let is_proxy = PROXY_HEADERS.iter().any(|name| request.headers().contains_key(*name));
     admit(options, &context.inspector()?.client_ports(), peer, is_proxy)

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::report::Space;
 use crate::latency::{Histogram, Kind, Stage};
 use crate::replica::message::Standing;
-use crate::server::Vitals;
+use crate::server::Reading;
 use crate::server::inspector::Unavailable;
 use crate::time::{Instant, WallTime};
 
@@ -26,7 +26,7 @@ const SLOW_SYNCS_TOGETHER_MS: i64 = 60_000;
 pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) wall: WallTime,
-    pub(super) vitals: Vitals,
+    pub(super) reading: Reading,
     /// The fuller one of the log's and the snapshots' file systems.
     pub(super) disk: Option<Space>,
 }
@@ -112,11 +112,11 @@ impl History {
     }
 
     fn note_events(&mut self, sample: &Sample) {
-        let (vitals, before) = (&sample.vitals, self.latest.as_ref().map(|sample| &sample.vitals));
-        let slow = increase(vitals.slow_syncs, before.map_or(0, |before| before.slow_syncs));
-        let role = role_text(vitals);
+        let (reading, before) = (&sample.reading, self.latest.as_ref().map(|sample| &sample.reading));
+        let slow = increase(reading.slow_syncs, before.map_or(0, |before| before.slow_syncs));
+        let role = role_text(reading);
         if before.is_none_or(|before| role_text(before) != role) {
-            let wall = WallTime(sample.wall.0 - sample.at.since(vitals.since).as_millis() as i64);
+            let wall = WallTime(sample.wall.0 - sample.at.since(reading.since).as_millis() as i64);
             self.events.push_back((wall, Event::Role(role)));
         }
         if slow > 0 {
@@ -144,10 +144,10 @@ impl Track {
     }
 }
 
-fn role_text(vitals: &Vitals) -> String {
-    let Some((report, _)) = &vitals.ensemble else { return "Started as a standalone server".to_owned() };
+fn role_text(reading: &Reading) -> String {
+    let Some((report, _)) = &reading.ensemble else { return "Started as a standalone server".to_owned() };
     let (leader, epoch) = (report.leader.map_or(0, |leader| leader.0), report.epoch.0);
-    match vitals.standing {
+    match reading.standing {
         Standing::Leading => format!("Became the leader of epoch {epoch}"),
         Standing::Following => format!("Began to follow server {leader} in epoch {epoch}"),
         Standing::Observing => format!("Began to observe server {leader} in epoch {epoch}"),
@@ -162,7 +162,7 @@ fn increase(now: u64, before: u64) -> u64 {
 }
 
 fn point(start: &Sample, end: &Sample) -> Value {
-    let (before, now) = (&start.vitals, &end.vitals);
+    let (before, now) = (&start.reading, &end.reading);
     let earlier = |name| before.operations.iter().find(|(known, _)| *known == name).map(|(_, histogram)| histogram);
     let operations = now.operations.iter().map(|(name, histogram)| (name, interval(histogram, earlier(name))));
     let stages = Stage::ALL

@@ -20,7 +20,7 @@ use crate::http::exchange::{JSON, Request, parameter, whole};
 use crate::quorum::Membership;
 use crate::replica::message::{EnsembleReport, LearnerReport, Standing};
 use crate::rt::clock;
-use crate::server::Vitals;
+use crate::server::Reading;
 
 /// How long a response waits for the probes that it has started. Slower ones count for a later response.
 const PROBE_WAIT: Duration = Duration::from_millis(300);
@@ -39,41 +39,41 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
     let range = if parameter(request, "range").as_deref() == Some("hour") { Range::Hour } else { Range::Minutes };
     let since = parameter(request, "since").and_then(|since| since.parse().ok()).unwrap_or(0);
     let sample = sampler::recent(context).await?;
-    let vitals = &sample.vitals;
-    let members = match &vitals.ensemble {
+    let reading = &sample.reading;
+    let members = match &reading.ensemble {
         Some((report, membership)) => members(context, &sample, report, membership).await?,
         None => {
-            let host = vitals.about.told.environment.host_name.clone().unwrap_or_default();
+            let host = reading.about.told.environment.host_name.clone().unwrap_or_default();
             let report = own_report(context, &sample)?;
             vec![MemberState { host, report, is_self: true, is_running: true, ..MemberState::default() }]
         }
     };
-    let verdict = Verdict::of(&members, vitals.ensemble.as_ref().map(|(_, membership)| membership));
+    let verdict = Verdict::of(&members, reading.ensemble.as_ref().map(|(_, membership)| membership));
     let history = lock(&context.console.history);
     let state = json!({
         "at": sample.at.as_millis(),
         "wall": sample.wall.0,
         "verdict": verdict.to_json(),
-        "server": server(vitals),
+        "server": server(reading),
         "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
         "events": history.events(),
     });
     Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
 }
 
-fn server(vitals: &Vitals) -> Value {
+fn server(reading: &Reading) -> Value {
     json!({
         // The page discards its history when this changes.
-        "startedAt": vitals.about.started.as_millis(),
-        "isStandalone": vitals.ensemble.is_none(),
-        "electionMs": vitals.ensemble.as_ref().and_then(|(report, _)| report.election_ms),
-        "znodes": vitals.znodes,
-        "ephemerals": vitals.ephemerals,
-        "dataBytes": vitals.data_bytes,
-        "sessions": vitals.sessions,
-        "connections": vitals.connections,
-        "watches": vitals.watches,
-        "outstanding": vitals.outstanding,
+        "startedAt": reading.about.started.as_millis(),
+        "isStandalone": reading.ensemble.is_none(),
+        "electionMs": reading.ensemble.as_ref().and_then(|(report, _)| report.election_ms),
+        "znodes": reading.znodes,
+        "ephemerals": reading.ephemerals,
+        "dataBytes": reading.data_bytes,
+        "sessions": reading.sessions,
+        "connections": reading.connections,
+        "watches": reading.watches,
+        "outstanding": reading.outstanding,
     })
 }
 
@@ -84,12 +84,12 @@ async fn members(
     report: &EnsembleReport,
     membership: &Membership,
 ) -> Result<Vec<MemberState>, Failure> {
-    let (peers, own_id) = (&context.console.peers, sample.vitals.id);
+    let (peers, own_id) = (&context.console.peers, sample.reading.id);
     let (own, probed) = (own_report(context, sample)?, peers.results());
     let evidence =
         Evidence { membership, own_id, own: &own, leader: report.leader, contacts: &report.contacts, probed: &probed };
     let ports = OwnPorts {
-        client: Some(sample.vitals.client_port).filter(|port| *port != 0),
+        client: Some(sample.reading.client_port).filter(|port| *port != 0),
         admin: context.options.admin.as_ref().map(|admin| admin.address.port()),
     };
     peers.retain(membership);
@@ -111,9 +111,9 @@ async fn members(
 }
 
 fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
-    let vitals = &sample.vitals;
-    let ensemble = vitals.ensemble.as_ref().map(|(report, _)| report);
-    let role = match vitals.standing {
+    let reading = &sample.reading;
+    let ensemble = reading.ensemble.as_ref().map(|(report, _)| report);
+    let role = match reading.standing {
         Standing::Standalone => Role::Standalone,
         Standing::Looking => Role::Looking,
         Standing::ReadOnly => Role::ReadOnly,
@@ -126,12 +126,12 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
         role,
         version: Some(format!("zoo-server {VERSION}")),
         zxid: Some(context.inspector()?.newest_zxid()),
-        connections: Some(vitals.connections),
-        znodes: Some(vitals.znodes),
-        id: Some(vitals.id),
+        connections: Some(reading.connections),
+        znodes: Some(reading.znodes),
+        id: Some(reading.id),
         epoch: ensemble.map(|report| u64::from(report.epoch.0)),
         elections: ensemble.map(|report| report.elections),
-        uptime_ms: Some(clock::now().since(vitals.about.started).as_millis() as u64),
+        uptime_ms: Some(clock::now().since(reading.about.started).as_millis() as u64),
         disk: sample.disk,
         is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),
         has_diverged: ensemble.is_some_and(|report| report.digest_mismatches > 0),

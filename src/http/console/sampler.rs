@@ -66,9 +66,9 @@ async fn take(context: &Context) -> Result<Sample, Unavailable> {
 /// This may block on a hanging file system.
 fn finish(gathering: Gathering) -> Option<Sample> {
     let (at, wall) = (clock::now(), clock::wall());
-    let vitals = gathering.into_vitals()?;
-    let folders = [&vitals.about.log_folder, &vitals.about.data_folder];
+    let reading = gathering.into_reading()?;
+    let folders = [&reading.about.log_folder, &reading.about.data_folder];
     let spaces = folders.into_iter().filter_map(|folder| process::disk_space(folder));
     let disk = spaces.min().map(|(free, total)| Space { free, total });
-    Some(Sample { at, wall, vitals, disk })
+    Some(Sample { at, wall, reading, disk })
 }

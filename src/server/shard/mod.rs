@@ -28,6 +28,7 @@ mod load;
 mod multis;
 mod publish;
 mod read_meter;
+mod reading;
 mod received;
 mod request;
 mod rounds;
@@ -39,7 +40,6 @@ pub(super) mod slots;
 mod stats;
 mod survey;
 mod turn;
-mod vitals;
 mod watch_budget;
 
 use std::cell::RefCell;
@@ -80,12 +80,12 @@ use identities::Identities;
 use lease::Lease;
 use load::Load;
 use multis::Multis;
+pub use reading::Reading;
 use rounds::Rounds;
 use slots::Slots;
 use stats::ShardStats;
 pub use survey::{Findings, Survey};
 use turn::Turn;
-pub use vitals::Vitals;
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;

@@ -16,7 +16,7 @@ use crate::time::Instant;
 
 /// A server's state and cumulative latencies at one moment. It holds no version of the tree.
 #[derive(Clone, Debug)]
-pub struct Vitals {
+pub struct Reading {
     /// Information that is fixed at startup.
     pub about: Arc<About>,
     /// The server's id; 0 on a standalone server.
@@ -55,11 +55,11 @@ pub struct Vitals {
 
 impl Gathering {
     /// Merges the reports for `srvr` without accessing files. Returns `None` if the command gathered no reports.
-    pub fn into_vitals(self) -> Option<Vitals> {
+    pub fn into_reading(self) -> Option<Reading> {
         let (gathered, conf) = (self.gathered?, self.status.about.conf);
         let replica = &gathered.replica;
         let membership = conf.member.and_then(|member| Membership::parse_text(&member.membership).ok());
-        let mut vitals = Vitals {
+        let mut reading = Reading {
             about: self.about,
             id: ServerId(conf.server_id),
             standing: replica.ensemble.as_ref().map_or(self.standing, |ensemble| ensemble.standing),
@@ -80,14 +80,14 @@ impl Gathering {
         };
         for part in &gathered.parts {
             if let Some(shard) = part.0.downcast_ref::<ShardPart>() {
-                vitals.operations.merge(&shard.stats.operations);
-                vitals.stages.merge(&shard.stats.stages);
-                vitals.watches += shard.watches;
-                vitals.outstanding += shard.outstanding;
+                reading.operations.merge(&shard.stats.operations);
+                reading.stages.merge(&shard.stats.stages);
+                reading.watches += shard.watches;
+                reading.outstanding += shard.outstanding;
             } else if let Some(figures) = part.0.downcast_ref::<Figures>() {
-                vitals.slow_syncs += figures.counter(Counter::SlowSyncs).unwrap_or(0);
+                reading.slow_syncs += figures.counter(Counter::SlowSyncs).unwrap_or(0);
             }
         }
-        Some(vitals)
+        Some(reading)
     }
 }
