@@ -38,9 +38,9 @@ impl Running {
     }
 
     fn spawn(command: &mut Command) -> Self {
-        let mut child = command.args(["-D", "clientPort=0"]).spawn().expect("the program starts");
+        let mut child = command.args(["-D", "clientPort=0", "-D", "admin.serverPort=0"]).spawn().expect("the program starts");
         let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-        let banner: Vec<String> = lines.by_ref().take(5).map(|line| line.expect("text")).collect();
+        let banner: Vec<String> = lines.by_ref().take(6).map(|line| line.expect("text")).collect();
         let Some(port) = banner.last().and_then(|line| line.rsplit(':').next()?.parse().ok()) else {
             let mut stderr = String::new();
             let _ = child.stderr.take().expect("piped").read_to_string(&mut stderr);
@@ -102,6 +102,7 @@ fn a_server_serves_and_ends() {
     let data = dir.path().join("data/zoo-1");
     assert!(server.banner[1].contains(&format!("127.0.0.1:{}", server.port)), "{:?}", server.banner);
     assert!(server.banner[2].contains(&data.display().to_string()), "{:?}", server.banner);
+    assert!(server.banner[4].starts_with("  console     http://127.0.0.1:"), "{:?}", server.banner);
     assert_eq!(server.ask("ruok"), "imok");
     let conf = server.ask("conf");
     assert!(conf.starts_with(&format!("clientPort={}\n", server.port)), "{conf}");
@@ -153,6 +154,7 @@ fn apaches_file_and_apaches_arguments() {
     let (code, out, _) = run(dir.path(), &["run", "2181", "data", "500", "10", "--check"]);
     assert_eq!(code, Some(0));
     assert!(out.contains("sessions    1000 to 10000 ms, tick 500 ms"), "{out}");
+    assert!(out.contains("admin port  *:8080 (HTTP)"), "{out}");
 }
 
 #[test]

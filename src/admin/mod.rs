@@ -8,6 +8,7 @@ mod absent;
 mod answer;
 pub mod figures;
 pub mod four_letter;
+pub mod health;
 mod java;
 pub mod keyed;
 pub mod status;

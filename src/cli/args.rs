@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use super::bench::BenchArgs;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
+use super::status::StatusArgs;
 use crate::ids::Zxid;
 
 const AFTER_HELP: &str = "\
@@ -16,6 +17,7 @@ Examples:
   zoo-server run 2181 /var/lib/zoo          client port and data folder, as ZooKeeperServerMain takes them
   zoo-server run -D clientPort=0 --check    print the effective configuration and exit
   zoo-server shell -server localhost:2181 ls /
+  zoo-server status zk1,zk2,zk3             roles and health of an ensemble
   zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
   zoo-server log verify data                check the transaction log for damage and gaps
 
@@ -23,7 +25,8 @@ Exit codes:
   0  success, or clean shutdown
   1  failure at runtime, or a command found a problem
   2  invalid command line or configuration
-  3  the data folder cannot be used";
+  3  the data folder cannot be used; for `status`, no quorum or no response
+  4  the admin port cannot be opened";
 
 /// By default only problems are logged, plus startup and shutdown. An ensemble member also logs each new leader and the
 /// reason for each election.
@@ -45,7 +48,7 @@ pub(super) struct Cli {
 #[derive(Args, Clone, Debug)]
 pub(super) struct LogArgs {
     /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,storage=debug`. The targets are
-    /// server, ensemble, storage, import and client.
+    /// server, ensemble, storage, import, client and http.
     #[arg(
         long,
         global = true,
@@ -81,6 +84,8 @@ pub(super) enum Command {
     Run(RunArgs),
     /// Interactive shell with zkCli's commands.
     Shell(ShellArgs),
+    /// Show whether a server or an ensemble is healthy. Also works with Apache ZooKeeper.
+    Status(StatusArgs),
     /// Measure the throughput and latency of any ZooKeeper server.
     Bench(Box<BenchArgs>),
     /// Import the data of an Apache ZooKeeper server. `run` does this automatically at the first start.

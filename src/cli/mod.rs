@@ -16,6 +16,7 @@ mod run;
 mod setting;
 pub mod shell;
 mod snapshot;
+mod status;
 mod summary;
 mod takeover;
 
@@ -46,6 +47,7 @@ pub fn main() -> ExitCode {
     let code = match cli.command.unwrap_or_else(|| Command::Run(RunArgs::default())) {
         Command::Run(args) => run::run(&args),
         Command::Shell(args) => shell::run(&args),
+        Command::Status(args) => status::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),

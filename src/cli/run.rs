@@ -2,7 +2,7 @@
 
 use std::backtrace::Backtrace;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use super::args::RunArgs;
@@ -14,14 +14,22 @@ use super::{EXIT_CONFIG, EXIT_FAILED, advice, takeover};
 use crate::admin::version::VERSION;
 use crate::config::{self, Config};
 use crate::http::HttpServer;
-use crate::rt::limits;
 use crate::rt::signal::{self, Signal};
+use crate::rt::{limits, process};
 use crate::server::node::Server;
 
 /// Runs the server until it is stopped or fails.
 pub(super) fn run(args: &RunArgs) -> ExitCode {
     end_with_any_panic();
-    match start(args) {
+    let stopper = Stopper::default();
+    let _watch = match watch_signals(stopper.clone()) {
+        Ok(watch) => watch,
+        Err(error) => {
+            complain(format_args!("zoo-server: cannot install signal handlers: {error}"));
+            return ExitCode::from(EXIT_FAILED);
+        }
+    };
+    match start(args, &stopper) {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(Started { server, http: _http, banner })) => serve(server, &banner),
         Err(failure) => {
@@ -55,7 +63,7 @@ struct Started {
 }
 
 /// Starts the server. Returns `None` with `--check`.
-fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
+fn start(args: &RunArgs, stopper: &Stopper) -> Result<Option<Started>, Failure> {
     let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
     let config = load(&source, &args.settings)?;
     log_notices(&config);
@@ -64,7 +72,9 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         say(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
-    check_address_space(limits::address_space().map_or(u64::MAX, |limit| limit.soft))?;
+    let address_space = limits::address_space().map_or(u64::MAX, |limit| limit.soft);
+    check_address_space(address_space)?;
+    process::limit_arenas(address_space);
     warn_of_exposed_ports(&config);
     // Health checks need an answer while an import or the recovery runs.
     let http = HttpServer::start(config.http_options(has_ipv6())).map_err(|error| advice::http_failed(&error))?;
@@ -84,6 +94,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         ensemble.replica.is_new = is_marked && !has_lost_log;
     }
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
+    stopper.get_or_init(|| Box::new(server.stopper()));
     config::expect_log(&storage.data_dir, &storage.data_log_dir);
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(
@@ -139,32 +150,33 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
     Err(Failure::new(EXIT_FAILED, format!("unknown keys: {}", unknown.join(", ")), None, Some(advice)))
 }
 
-/// Waits until the server stops. The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP
-/// does not count as a second signal, because a closing terminal can send it twice.
-fn serve(server: Server, banner: &str) -> ExitCode {
-    let stop = server.stopper();
-    let asked = AtomicBool::new(false);
-    let watch = signal::watch(move |signal| {
-        if asked.swap(true, Ordering::Relaxed) {
-            if signal == Signal::HangUp {
-                return;
-            }
-            // Acknowledged writes are already on disk.
-            logging::flush();
-            std::process::exit(i32::from(EXIT_FAILED));
-        }
-        tracing::info!(target: "server", ?signal, "shutting down");
-        stop();
-    });
-    let _watch = match watch {
-        Ok(watch) => watch,
-        Err(error) => {
-            complain(format_args!("zoo-server: cannot install signal handlers: {error}"));
-            return ExitCode::from(EXIT_FAILED);
-        }
+/// The function that shuts the server down, once the server has started.
+type Stopper = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
+
+/// The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP does not count as a second
+/// signal, because a closing terminal can send it twice.
+///
+/// A signal during an import or the recovery exits at once, because both survive a crash. This needs a handler: the
+/// first process of a container ignores signals that have none.
+fn watch_signals(stopper: Stopper) -> std::io::Result<signal::Watch> {
+    let exit = |code: u8| {
+        // Acknowledged writes are already on disk.
+        logging::flush();
+        std::process::exit(code.into())
     };
-    // Print the banner after the signal handlers are installed. A signal sent in response to it must cause a clean
-    // shutdown.
+    let mut is_stopping = false;
+    signal::watch(move |signal| {
+        if !std::mem::replace(&mut is_stopping, true) {
+            tracing::info!(target: "server", ?signal, "shutting down");
+            stopper.get().map_or_else(|| exit(0), |stop| stop());
+        } else if signal != Signal::HangUp {
+            exit(EXIT_FAILED);
+        }
+    })
+}
+
+/// Prints the banner and waits until the server stops.
+fn serve(server: Server, banner: &str) -> ExitCode {
     say(banner);
     match server.wait() {
         Ok(()) => ExitCode::SUCCESS,

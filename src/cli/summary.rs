@@ -6,6 +6,7 @@ use super::logging;
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
 use crate::config::{self, Config};
 use crate::http::HttpServer;
+use crate::http::options::Transport;
 
 /// The address at which a local client reaches a listen address.
 fn reachable(address: SocketAddr) -> SocketAddr {
@@ -104,6 +105,20 @@ fn cores(config: &Config) -> String {
     format!("{both}, shards {}", shards.join(" "))
 }
 
+/// The lines of `--check` that name the HTTP ports.
+fn http_ports(config: &Config) -> String {
+    let admin = config.http.admin.as_ref().map_or_else(
+        || "disabled".to_owned(),
+        |admin| match admin.transport {
+            Transport::Plain => format!("{} (HTTP)", admin.listen),
+            Transport::Either(_) => format!("{} (HTTP and HTTPS)", admin.listen),
+            Transport::Secure(_) => format!("{} (HTTPS)", admin.listen),
+        },
+    );
+    let metrics = config.http.metrics.map(|listen| format!("\n  metrics     {listen} (HTTP)")).unwrap_or_default();
+    format!("admin port  {admin}{metrics}")
+}
+
 /// The output of `--check` for a valid configuration.
 pub(super) fn check_text(config: &Config) -> String {
     let session = &config.session;
@@ -117,10 +132,12 @@ pub(super) fn check_text(config: &Config) -> String {
     format!(
         "the configuration is valid\n  \
          {ensemble}listens on  {}\n  \
+         {}\n  \
          data in     {}\n  \
          cores       {}\n  \
          sessions    {} to {} ms, tick {} ms",
         listens.join("; "),
+        http_ports(config),
         folders(config),
         cores(config),
         session.timeout_min_ms,

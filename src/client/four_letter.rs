@@ -18,9 +18,22 @@ pub fn four_letter_command(
     tls: Option<&Connector>,
     timeout: Duration,
 ) -> io::Result<String> {
+    exchange(host, command.as_bytes(), tls, timeout)
+}
+
+/// Sends `request` on a new connection, and returns up to 1 MiB of what the server sends until it closes.
+pub(crate) fn exchange(
+    host: &HostPort,
+    request: &[u8],
+    tls: Option<&Connector>,
+    timeout: Duration,
+) -> io::Result<String> {
     let mut stream = Stream::connect(host, timeout, tls)?;
-    stream.write_all(command.as_bytes())?;
-    let mut output = String::new();
-    stream.take(OUTPUT_LEN_MAX).read_to_string(&mut output)?;
-    Ok(output)
+    stream.write_all(request)?;
+    let mut output = Vec::new();
+    match stream.take(OUTPUT_LEN_MAX).read_to_end(&mut output) {
+        // A server resets the connection after its response if it has not read all of the request.
+        Err(error) if error.kind() != io::ErrorKind::ConnectionReset || output.is_empty() => Err(error),
+        _ => Ok(String::from_utf8_lossy(&output).into_owned()),
+    }
 }

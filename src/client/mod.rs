@@ -93,6 +93,7 @@ pub use builder::Builder;
 pub use connect_string::ConnectString;
 pub use error::{Error, ErrorKind};
 pub use event::{ConnectionState, Event, Watch, WatchEvent};
+pub(crate) use four_letter::exchange;
 pub use four_letter::four_letter_command;
 pub use handle::Client;
 pub use multi::{MultiOutcome, Op, PendingMulti, ReadOp};

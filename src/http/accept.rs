@@ -5,11 +5,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_lite::future::or;
-use hyper::header::STRICT_TRANSPORT_SECURITY;
+use hyper::header::{CONNECTION, STRICT_TRANSPORT_SECURITY};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -32,9 +32,19 @@ const HEAD_BYTES_MAX: usize = 32 << 10;
 /// How long to wait after a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// File descriptors that HTTP connections leave free, because the server stops if the log cannot open a file. Clients
-/// leave even more free, so health checks still work when clients have used all of theirs.
-const FILES_RESERVED: u64 = 96;
+/// New connections that are accepted before the open ones run again. With one at a time, busy connections would keep a
+/// health check waiting in the backlog for seconds.
+const ACCEPTS_AT_ONCE: u32 = 8;
+
+/// A connection is closed after this many requests. This bounds whatever pipelined requests can accumulate, and the
+/// data that one TLS key encrypts.
+const REQUESTS_MAX: u32 = 1000;
+
+/// How many file descriptors HTTP connections leave free, because the server stops if the log cannot open a file.
+/// Clients leave a third more, so health checks still work when clients have used all of theirs.
+fn files_reserved(files_max: u64) -> u64 {
+    (files_max / 16 * 3).min(96)
+}
 
 /// An open port.
 pub(super) struct Port {
@@ -47,14 +57,15 @@ pub(super) struct Port {
 pub(super) async fn run(port: Port, context: Arc<Context>) {
     let files_max = || limits::open_files().map_or(u64::MAX, |limit| limit.soft);
     let mut connections = Connections::default();
-    loop {
+    for accepted in (1..=ACCEPTS_AT_ONCE).cycle() {
         let Ok((socket, address)) = port.listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
         // A new socket gets the lowest free descriptor, so its number tells how many files are open.
         let files_max = files_max();
-        if u64::from(socket.as_raw_fd().unsigned_abs()) + FILES_RESERVED >= files_max {
+        if u64::from(socket.as_raw_fd().unsigned_abs()) + files_reserved(files_max) >= files_max {
+            drop(socket);
             connections.evict();
         } else {
             let address = SocketAddr::new(address.ip().to_canonical(), address.port());
@@ -63,7 +74,9 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
             connections.spawn(address.ip(), files_max, |activity| serve(socket, transport, peer, activity, context));
         }
         // An evicted connection closes its socket only when its task runs.
-        tokio::task::yield_now().await;
+        if accepted == ACCEPTS_AT_ONCE {
+            tokio::task::yield_now().await;
+        }
     }
 }
 
@@ -133,18 +146,22 @@ async fn speak_http(
     context: Arc<Context>,
 ) -> io::Result<()> {
     let head_timeout = context.options.idle_timeout;
-    let peer = Arc::new(peer);
+    let (peer, requests) = (Arc::new(peer), AtomicU32::new(0));
     let service = service_fn(move |request| {
         let (context, peer, activity) = (context.clone(), peer.clone(), activity.clone());
+        let is_last = requests.fetch_add(1, Ordering::Relaxed) + 1 >= REQUESTS_MAX;
         async move {
             let _handling = activity.handling();
             // Without this, one connection with many pipelined requests would keep the thread for itself.
             tokio::task::yield_now().await;
-            let mut response = routes::respond(&context, &peer, request).await;
+            let mut response = context.budget.admit(routes::respond(&context, &peer, request).await);
+            if is_last {
+                response = response.with_header(CONNECTION, "close");
+            }
             if peer.is_secure {
                 response = response.with_header(STRICT_TRANSPORT_SECURITY, "max-age=86400; includeSubDomains");
             }
-            Ok::<_, Infallible>(context.budget.admit(response))
+            Ok::<_, Infallible>(response)
         }
     });
     http1::Builder::new()

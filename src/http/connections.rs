@@ -21,7 +21,7 @@ use crate::rt::clock;
 use crate::time::Instant;
 
 /// Maximum number of connections on one port.
-const CONNECTIONS_MAX: u64 = 256;
+const CONNECTIONS_MAX: u64 = 128;
 
 /// One port may use this fraction (1/n) of the process's file descriptors.
 const FILES_PART: u64 = 16;
@@ -29,6 +29,7 @@ const FILES_PART: u64 = 16;
 /// The open connections of one port.
 #[derive(Default)]
 pub(super) struct Connections {
+    /// Oldest first.
     open: Vec<Connection>,
 }
 
@@ -55,6 +56,9 @@ impl Connections {
     }
 
     /// Closes one connection of the address that has the most. Prefers the connection that has been idle longest.
+    ///
+    /// The newer half is spared. Otherwise, on a port full of busy connections, each new connection would replace the
+    /// previous one before its request is read.
     pub(super) fn evict(&mut self) {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
         self.open.iter().for_each(|connection| *counts.entry(connection.address).or_default() += 1);
@@ -62,8 +66,8 @@ impl Connections {
             let Connection { address, activity, .. } = &self.open[*index];
             (Reverse(counts[address]), activity.is_handling.load(Ordering::Relaxed), activity.last())
         };
-        if let Some(index) = (0..self.open.len()).min_by_key(rank) {
-            self.open.swap_remove(index).task.abort();
+        if let Some(index) = (0..self.open.len().div_ceil(2)).min_by_key(rank) {
+            self.open.remove(index).task.abort();
         }
     }
 }
@@ -179,7 +183,7 @@ mod tests {
         let _in_runtime = runtime.enter();
         let mut connections = Connections::default();
         let mut add = |host: u8| {
-            connections.spawn(Ipv4Addr::new(10, 0, 0, host).into(), 4 * FILES_PART, |_| pending());
+            connections.spawn(Ipv4Addr::new(10, 0, 0, host).into(), 8 * FILES_PART, |_| pending());
             connections.open.last().unwrap().activity.clone()
         };
         let (probe, busy, idle) = (add(1), add(2), add(2));
@@ -187,6 +191,23 @@ mod tests {
         (0..100).for_each(|_| drop(add(2)));
         let is_open = |activity| connections.open.iter().any(|open| Arc::ptr_eq(&open.activity, activity));
         assert_eq!((is_open(&probe), is_open(&busy), is_open(&idle)), (true, true, false));
-        assert_eq!(connections.open.len(), 4);
+        assert_eq!(connections.open.len(), 8);
+    }
+
+    #[test]
+    fn a_new_connection_outlasts_busy_ones() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let _in_runtime = runtime.enter();
+        let mut connections = Connections::default();
+        let mut add = |is_busy: bool| {
+            connections.spawn(Ipv4Addr::LOCALHOST.into(), 8 * FILES_PART, |_| pending());
+            let activity = connections.open.last().unwrap().activity.clone();
+            activity.is_handling.store(is_busy, Ordering::Relaxed);
+            activity
+        };
+        (0..8).for_each(|_| drop(add(true)));
+        let probe = add(false);
+        (0..4).for_each(|_| drop(add(true)));
+        assert!(connections.open.iter().any(|open| Arc::ptr_eq(&open.activity, &probe)));
     }
 }

@@ -9,10 +9,13 @@ use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
 use super::options::Options;
-use crate::admin::Word;
+use crate::admin::{self, Word};
 use crate::rt::clock;
 use crate::server::Observation;
 use crate::server::inspector::{Inspector, Unavailable};
+
+/// How long a query may wait for earlier ones.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the server may take to report its status.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,6 +27,9 @@ const PAUSE_FACTOR: u32 = 4;
 /// The longest such pause. On a busy server, a query spends most of its time waiting and costs little.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// The longest pause after a listing, which can keep the shards busy for most of its duration.
+const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// See the module documentation.
 pub(super) struct Context {
     pub(super) options: Options,
@@ -31,8 +37,10 @@ pub(super) struct Context {
     /// Plain connections to an admin port that also accepts TLS (`insecure_admin_count`).
     pub(super) insecure_connections: AtomicU64,
     inspector: Mutex<Option<Inspector>>,
-    /// One queue for each kind of query, so that expensive queries do not delay health checks.
+    /// One queue for each kind of query, so that a flood of one kind does not delay the others.
     queues: Mutex<Vec<(Word, Arc<Queue<()>>)>>,
+    /// A second queue for all listings, so that only one at a time takes memory and a worker thread.
+    listings: Arc<Queue<()>>,
 }
 
 impl Context {
@@ -43,6 +51,7 @@ impl Context {
             insecure_connections: AtomicU64::new(0),
             inspector: Mutex::default(),
             queues: Mutex::default(),
+            listings: Arc::default(),
         }
     }
 
@@ -64,18 +73,29 @@ impl Context {
         word: Word,
         render: impl FnOnce(Observation) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        let turn = self.queue(word).lock_owned().await;
+        let turn = async {
+            let own = self.queue(word).lock_owned().await;
+            (own, if is_listing(word) { Some(self.listings.clone().lock_owned().await) } else { None })
+        };
+        let turn = timeout(QUEUE_TIMEOUT, turn).await.map_err(|_| Unavailable::Unresponsive)?;
+        let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
         // A separate task keeps the turn even if the client disconnects. Otherwise clients could skip the queue.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;
-            let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX));
+            let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(pause_max));
             let result = match gathering.unwrap_or(Err(Unavailable::Unresponsive)) {
                 Ok(gathering) => {
-                    let worker = tokio::task::spawn_blocking(move || render(gathering.finish()));
-                    worker.await.map_err(|_| Unavailable::Stopping)
+                    let worker = tokio::task::spawn_blocking(move || {
+                        if gathering.is_too_large() {
+                            Err(Unavailable::TooLarge)
+                        } else {
+                            Ok(render(gathering.finish()))
+                        }
+                    });
+                    worker.await.unwrap_or(Err(Unavailable::Stopping))
                 }
                 Err(reason) => Err(reason),
             };
@@ -96,4 +116,10 @@ impl Context {
         queues.push((word, Arc::clone(&queue)));
         queue
     }
+}
+
+/// Whether the response grows with the number of connections, sessions or watches.
+fn is_listing(word: Word) -> bool {
+    let needs = admin::needs(word);
+    needs.connections || needs.sessions || needs.watches
 }

@@ -116,7 +116,7 @@ pub(super) trait WithHeader {
     fn with_header(self, name: HeaderName, value: &'static str) -> Self;
 }
 
-impl WithHeader for Response {
+impl<B> WithHeader for hyper::Response<B> {
     fn with_header(mut self, name: HeaderName, value: &'static str) -> Self {
         self.headers_mut().insert(name, HeaderValue::from_static(value));
         self

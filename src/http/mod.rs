@@ -10,6 +10,7 @@
 //! | `accept` | accepts connections, with or without TLS, and speaks HTTP on them |
 //! | `connections` | limits the number of connections and closes idle ones |
 //! | `routes` | maps each path to its handler |
+//! | `health` | liveness and readiness probes |
 //! | `context` | the state that handlers share, including paced access to the server's status |
 //! | `exchange` | requests and responses |
 //! | `budget` | limits the memory of unsent responses |
@@ -19,6 +20,7 @@ mod budget;
 mod connections;
 mod context;
 mod exchange;
+mod health;
 pub mod options;
 mod routes;
 mod runtime;

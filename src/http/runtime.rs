@@ -4,7 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
+use socket2::SockRef;
 use thiserror::Error;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
@@ -20,7 +22,11 @@ use crate::server::inspector::Inspector;
 /// Connections that may wait to be accepted on each port.
 const BACKLOG: u32 = 1024;
 
-/// Threads for work that blocks or takes long, such as formatting a large response. They exit when idle.
+/// The size of a connection's buffers in the kernel, which doubles it. By default they grow to several megabytes, and
+/// count against a container's memory limit.
+const SOCKET_BUFFER_BYTES: usize = 64 << 10;
+
+/// Threads for work that blocks or takes long, such as formatting a large response.
 const WORKERS_MAX: usize = 4;
 
 /// Why the HTTP interfaces did not start.
@@ -57,6 +63,7 @@ impl HttpServer {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(WORKERS_MAX)
+            .thread_keep_alive(Duration::MAX)
             .thread_name("zoo-http-work")
             .build()?;
         let (mut admin_url, mut metrics_address) = (None, None);
@@ -67,6 +74,9 @@ impl HttpServer {
                 Interface::Admin => admin_url = Some((scheme, socket.local_addr()?)),
                 Interface::Metrics => metrics_address = Some(socket.local_addr()?),
             }
+            // Accepted connections inherit these sizes.
+            SockRef::from(&socket).set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
+            SockRef::from(&socket).set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
             let _in_runtime = runtime.enter();
             let port = Port { interface, listener: tokio::net::TcpListener::from_std(socket)?, transport };
             runtime.spawn(accept::run(port, context.clone()));
@@ -112,7 +122,7 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
                 target: "http",
                 %error,
                 "cannot open the admin port, running without admin commands, health checks and console; \
-                 set admin.serverPort to a free port, or set admin.enableServer=false"
+                 change admin.serverPort or admin.serverAddress, or set admin.enableServer=false"
             ),
         }
     }
@@ -127,6 +137,9 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
 fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
     // The worker threads inherit the priority.
     limits::lower_priority();
+    // Tokio panics if it has no worker and cannot start one, as under a limit on threads or address space. So the first
+    // worker starts now, and workers never exit.
+    drop(runtime.spawn_blocking(|| ()));
     let _ = runtime.block_on(stopped);
     // Shutdown must not wait for a worker that formats a large response.
     runtime.shutdown_background();

@@ -43,6 +43,11 @@ impl Memory {
         most.saturating_sub(used) + kept
     }
 
+    /// Whether writes that add data are refused.
+    pub(super) const fn is_short(&self) -> bool {
+        self.is_short
+    }
+
     /// Whether enough was logged that memory should be measured before the next tick.
     pub(super) const fn is_due(&self, core: &Core) -> bool {
         core.room().given().abs_diff(self.log_given) >= LOOK_AFTER_BYTES

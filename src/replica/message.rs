@@ -247,6 +247,28 @@ pub struct ReplicaReport {
     pub ensemble: Option<EnsembleReport>,
 }
 
+/// The part of the replica's state that health checks need.
+#[derive(Clone, Debug, Default)]
+pub struct Condition {
+    /// The ensemble status, or `None` on a standalone server.
+    pub ensemble: Option<EnsembleReport>,
+    /// On a leader: the voters that have synchronized, including itself.
+    pub synced_voters: Option<u64>,
+    /// Whether this member refuses to join its ensemble because the leader lacks its data.
+    pub has_refused: bool,
+    /// Whether the log cannot grow.
+    pub is_disk_full: bool,
+    /// Whether writes that add data are refused for lack of memory.
+    pub is_memory_low: bool,
+}
+
+impl Condition {
+    /// The server's role.
+    pub fn standing(&self) -> Standing {
+        self.ensemble.as_ref().map_or(Standing::Standalone, |ensemble| ensemble.standing)
+    }
+}
+
 /// The lengths of the replica's queues.
 #[derive(Clone, Debug, Default)]
 pub struct QueueReport {

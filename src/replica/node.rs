@@ -8,7 +8,7 @@ use super::event::{Action, Event, LearnerRank, LinkId, Now, Options};
 use super::member::{EnsembleOptions, Member};
 use super::memory::Memory;
 use super::message::{
-    Ask, Gathered, Part, Question, ReplicaReport, ShardBatch, ShardItem, Standing, ToShard, WorkDone,
+    Ask, Condition, Gathered, Part, Question, ReplicaReport, ShardBatch, ShardItem, Standing, ToShard, WorkDone,
 };
 use super::queries::{self, Queries};
 use super::standalone::Standalone;
@@ -136,6 +136,17 @@ impl Replica {
     pub(super) fn report(&self, question: Question) -> ReplicaReport {
         let ensemble = self.member().map(|member| member.report(&self.core));
         ReplicaReport { ensemble, ..queries::report(&self.core, question) }
+    }
+
+    /// The state that health checks need.
+    pub fn condition(&self) -> Condition {
+        Condition {
+            ensemble: self.member().map(|member| member.report(&self.core)),
+            synced_voters: self.member().and_then(Member::synced_voters),
+            has_refused: self.has_refused(),
+            is_disk_full: self.core.room().is_disk_full(),
+            is_memory_low: self.memory.is_short(),
+        }
     }
 
     /// The next thing to do.

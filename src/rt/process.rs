@@ -44,6 +44,16 @@ pub fn give_back_memory() {
     }
 }
 
+/// Keeps the allocator's arenas within a quarter of `address_space` (`ulimit -v`). glibc reserves 64 MiB for each thread
+/// that allocates, so a few helper threads could otherwise use up a small limit.
+pub fn limit_arenas(address_space: u64) {
+    #[cfg(target_env = "gnu")]
+    if let Ok(arenas) = i32::try_from(address_space / 4 / (64 << 20)) {
+        // SAFETY: the call takes no pointer and may be made at any time.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas.max(1)) };
+    }
+}
+
 /// Total size of all files below a folder. Unreadable entries count as 0.
 pub fn folder_bytes(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else {

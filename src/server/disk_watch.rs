@@ -17,7 +17,7 @@ use crate::time::Instant;
 /// Minimum time between two warnings, because a slow disk is slow for every batch.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
-/// The state of the log thread's disk. It is only used for warnings, so it needs no memory ordering.
+/// The state of the log thread's disk. It is only used for warnings and health checks, so it needs no memory ordering.
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {
     /// When the current disk operation began; 0 if there is none.
@@ -28,6 +28,14 @@ impl DiskWatch {
     /// Records when the current operation began; `None` if the disk is idle.
     pub(super) fn works_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
+    }
+
+    /// How long the current operation has taken so far; zero if the disk is idle.
+    pub(super) fn busy_for(&self, now: Instant) -> Duration {
+        match self.since.load(Ordering::Relaxed) {
+            0 => Duration::ZERO,
+            since => now.since(Instant(since)),
+        }
     }
 }
 

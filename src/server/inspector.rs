@@ -8,6 +8,9 @@ use tokio::sync::oneshot;
 
 use super::shard::{Gathering, SharedCounts, ToShardInbox};
 use crate::admin::Word;
+use crate::admin::health::{Health, State};
+use crate::ids::Zxid;
+use crate::rt::clock;
 use crate::rt::inbox::{Sender, TrySendError};
 
 /// A handle that asks a running server for its status. Cheap to clone.
@@ -29,11 +32,29 @@ pub enum Unavailable {
     /// The server is shutting down or has stopped.
     #[error("the server is shutting down")]
     Stopping,
+    /// See [`Gathering::is_too_large`].
+    #[error("the response would not fit in memory")]
+    TooLarge,
 }
 
 impl Inspector {
     pub(super) const fn new(shard: Sender<ToShardInbox>, shared: Arc<SharedCounts>) -> Self {
         Self { shard, shared }
+    }
+
+    /// The server's health. This costs the server's threads nothing, and does not wait for them.
+    pub fn health(&self) -> Health {
+        let shared = &self.shared;
+        // Read the clock first. A delay of this thread must not make the lease or the server's threads look late.
+        let now = clock::now();
+        let health = shared.vitals.health(shared.lease.until(), now);
+        let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shard.is_closed();
+        Health {
+            state: if is_stopping { State::Stopping } else { health.state },
+            zxid: Some(Zxid(shared.newest.load(Ordering::Relaxed))),
+            connections: Some(shared.connections()),
+            ..health
+        }
     }
 
     /// Collects the data that the four-letter command `word` needs, and performs its side effect (`srst`, `crst`).

@@ -18,6 +18,7 @@
 //! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | `disk_watch` | warnings about a slow or hanging disk |
+//! | `vitals` | signs of life of the threads, for health checks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
@@ -40,5 +41,6 @@ mod storage_folder;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
+mod vitals;
 
 pub use shard::{Gathering, Observation};

@@ -40,6 +40,7 @@ use super::peers;
 use super::replica_shell::{self, EnsembleWiring, Recovery, Wiring};
 use super::shard::{self, Door, SharedCounts, ToShardInbox};
 use super::storage_folder::{self, Folder, Recovered};
+use super::vitals::Vitals;
 
 /// Capacity of a shard's inbox. Messages are batches, so a small number is enough.
 const SHARD_INBOX_MAX: usize = 1024;
@@ -402,15 +403,18 @@ impl Server {
             None => (None, None, None),
         };
 
+        let init_limit = member.as_ref().map_or(0, |member| member.init_limit);
         let (replica, core) = build_replica(&options, member, recovered);
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_watch = Arc::new(DiskWatch::default());
         let log_parts = LogParts { folder, core, config_store, inbox: inboxes.log, disk_watch: disk_watch.clone() };
+        let vitals = Vitals::new(&options, init_limit, replica.condition(), disk_watch.clone(), clock::now());
+        let shared = SharedCounts::new(options.cores.shards.len(), replica.published_version());
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),
             secure_address,
             is_direct,
-            shared: Arc::new(SharedCounts::new(options.cores.shards.len(), replica.published_version())),
+            shared: Arc::new(SharedCounts { vitals, ..shared }),
             to_replica: senders.replica.clone(),
             to_first_shard: senders.shards[0].clone(),
             has_failed: senders.has_failed.clone(),

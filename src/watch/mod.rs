@@ -409,6 +409,29 @@ impl WatchTable {
         })
     }
 
+    /// Visits some of the paths with data watches, starting at position `from`, which is 0 at first. Returns the next
+    /// position, or `None` at the end. A unit of `work` is a path, a watcher or 64 bytes of a path.
+    ///
+    /// The table may change between calls. A watch that exists throughout is visited exactly once.
+    pub fn list_some(
+        &self,
+        from: usize,
+        mut work: usize,
+        mut visit: impl FnMut(&str, &mut dyn Iterator<Item = Watcher>),
+    ) -> Option<usize> {
+        for (position, (path, watchers)) in (from..).zip(self.paths.slots_from(from)) {
+            if work == 0 {
+                return Some(position);
+            }
+            work = work.saturating_sub(1 + watchers.words().count() + path.len() / 64);
+            let mut words = watchers.words().filter(|word| word & IN_DATA != 0).peekable();
+            if words.peek().is_some() {
+                visit(path, &mut words.map(|word| Watcher(word >> MODE_BITS)));
+            }
+        }
+        None
+    }
+
     /// The data watches by watcher, as `wchc` shows them.
     pub fn by_watcher(&self) -> impl Iterator<Item = (Watcher, Vec<&str>)> {
         self.left.iter().zip(0..).filter_map(|(left, index)| {

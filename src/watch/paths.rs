@@ -183,6 +183,11 @@ impl Paths {
         self.entries.iter().filter(|entry| !entry.watchers.is_empty()).map(|entry| (&*entry.path, &entry.watchers))
     }
 
+    /// The slots from this position on, including free ones. A path keeps its position while it is watched.
+    pub(super) fn slots_from(&self, position: usize) -> impl Iterator<Item = (&str, &Watchers)> {
+        self.entries.get(position..).unwrap_or_default().iter().map(|entry| (&*entry.path, &entry.watchers))
+    }
+
     /// Removes the path of a slot if it has no watchers.
     pub(super) fn release_if_unwatched(&mut self, slot: PathSlot) {
         if self.watchers(slot).is_empty() {

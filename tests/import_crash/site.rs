@@ -20,6 +20,8 @@ use zoo_server::time::WallTime;
 use crate::trace::Image;
 
 const CONFIG: &str = "\
+# The trace of a start ends at the first open port, and the admin port opens before the import.
+admin.enableServer=false
 tickTime=2000
 initLimit=10
 syncLimit=5

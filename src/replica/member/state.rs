@@ -285,6 +285,13 @@ impl Member {
         self.leading().into_iter().flat_map(Leading::learners)
     }
 
+    /// The voters that have synchronized with this leader, including itself.
+    pub(crate) fn synced_voters(&self) -> Option<u64> {
+        let is_synced = |id| id == self.options.my_id || self.learners().any(|own| own.server == id && own.synced);
+        let voters = self.configurations.active().participants();
+        self.leading().map(|_| voters.filter(|voter| is_synced(voter.id)).count() as u64)
+    }
+
     pub(crate) fn learner_rank(&self, link: LinkId) -> LearnerRank {
         self.leading().map_or(LearnerRank::Stranger, |leading| leading.rank(link))
     }

@@ -21,7 +21,7 @@ use super::meters::Meters;
 use super::options::PeerOptions;
 use super::peers::Peers;
 use super::shard::{SharedCounts, ToShardInbox};
-use crate::replica::message::ToShard;
+use crate::replica::message::{Standing, ToShard};
 use crate::replica::{Event, Now, Replica};
 use crate::rt::clock;
 use crate::rt::executor::{Shift, timeout, yield_now};
@@ -89,6 +89,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         shell.tick_replica(now);
         shell.watch_resources(now);
         shell.end_turn().await;
+        shell.publish_condition(now.instant);
         if shell.stop_at.is_some_and(|stop_at| shell.replica.is_drained() || now.instant >= stop_at) {
             break LogCommand::Core(Command::Close);
         }
@@ -115,6 +116,8 @@ struct Shell {
     /// The interval between the log's ticks, and the time of the next tick.
     log_tick: Duration,
     next_log_tick: Instant,
+    /// The role that health checks see, and when to refresh their view.
+    published: (Standing, Instant),
     /// The replica gets no tick before this instant.
     quiet_until: Instant,
     drain_timeout: Duration,
@@ -145,6 +148,7 @@ impl Shell {
             lease: Instant(0),
         };
         Self {
+            published: (replica.standing(), started),
             replica,
             output,
             disk_watch: wiring.disk_watch,
@@ -258,6 +262,15 @@ impl Shell {
         // The tick makes a full log check for space again. Skip it if the log is busy: ticks must never fill its inbox.
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
+        }
+    }
+
+    /// Tells health checks about a new role at once, and about everything else periodically.
+    fn publish_condition(&mut self, now: Instant) {
+        let (standing, (published, due)) = (self.replica.standing(), self.published);
+        if (standing != published || now >= due) && self.output.shared.vitals.try_publish(self.replica.condition(), now)
+        {
+            self.published = (standing, now + self.tick / 2);
         }
     }
 

@@ -23,7 +23,11 @@ use crate::time::{Instant, WallTime};
 use super::connection::{Connection, Queued, Stage};
 use super::gathering::{Gathering, ShardPart, mode};
 use super::stats::ShardStats;
+use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
+
+/// How many copies of a listing exist while it is formatted. Together they get as much memory as unsent responses.
+const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.
 fn takes_long(word: Word) -> bool {
@@ -63,6 +67,16 @@ impl Shard {
                 yield_now().await;
             }
         });
+    }
+
+    /// Sends this shard's part of an answer that lists the watches.
+    pub(super) async fn tell_watches(self: Rc<Self>, ask: Ask) {
+        let mut watched = WatchList::default();
+        while self.state.borrow_mut().list_watches(&mut watched) {
+            yield_now().await;
+        }
+        self.state.borrow_mut().tell(&self.options, ask, watched);
+        self.end_turn();
     }
 }
 
@@ -126,8 +140,18 @@ impl State {
         self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
     }
 
-    /// This shard's part of an answer.
-    pub(super) fn part(&mut self, options: &ShardOptions, question: Question) -> Part {
+    /// Adds a slice to `watched`, and returns whether more remain.
+    fn list_watches(&mut self, watched: &mut WatchList) -> bool {
+        watched.add_slice(&self.watches, |watcher| Some(self.connections.get_mut(watcher.0)?.session))
+    }
+
+    /// Sends this shard's part of an answer to the replica.
+    pub(super) fn tell(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
+        let part = self.part(options, ask.question, watched);
+        self.outgoing.items.push(ShardItem::Told(ask, part));
+    }
+
+    fn part(&mut self, options: &ShardOptions, question: Question, watched: WatchList) -> Part {
         match question {
             Question::ResetStats => self.stats = ShardStats::default(),
             Question::ResetConnections => {
@@ -146,14 +170,6 @@ impl State {
         } else {
             Vec::new()
         };
-        let mut watched = Vec::new();
-        if question == Question::Watches {
-            for (watcher, paths) in self.watches.by_watcher() {
-                if let Some(connection) = self.connections.get_mut(watcher.0) {
-                    watched.push((connection.session, paths.into_iter().map(Box::from).collect()));
-                }
-            }
-        }
         Part(Arc::new(ShardPart {
             stats: self.stats.clone(),
             outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
@@ -212,6 +228,8 @@ impl State {
             standing: self.standing,
             is_serving: self.serves(&shard.options),
             since: self.since,
+            listing_bytes_max: shard.options.held_bytes_max.saturating_mul(shard.shared.by_shard.len())
+                / LISTING_COPIES,
             gathered,
             about: shard.options.about.clone(),
             connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),

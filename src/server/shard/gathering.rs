@@ -8,7 +8,7 @@ use crate::admin::status::{
     ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ResponseBytes, SessionStatus, Status,
 };
 use crate::admin::{self, Word};
-use crate::ids::{SessionId, Zxid};
+use crate::ids::Zxid;
 use crate::replica::message::{EnsembleReport, Gathered, ReplicaReport, Standing};
 use crate::rt::{clock, process};
 use crate::server::options::About;
@@ -17,6 +17,7 @@ use crate::tree::Version;
 
 use super::derived;
 use super::stats::ShardStats;
+use super::watch_list::WatchList;
 
 /// A shard's part of an answer.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ pub(super) struct ShardPart {
     pub(super) outstanding: u64,
     pub(super) watches: u64,
     pub(super) connections: Vec<ConnectionStatus>,
-    pub(super) watched: Vec<(SessionId, Vec<Box<str>>)>,
+    pub(super) watched: WatchList,
 }
 
 /// The reports for one command, not yet merged. It can move to another thread, because merging can be slow.
@@ -38,6 +39,8 @@ pub struct Gathering {
     pub(super) is_serving: bool,
     /// When the server took its current role.
     pub(super) since: Instant,
+    /// See [`Gathering::is_too_large`].
+    pub(super) listing_bytes_max: usize,
     /// The reports of the replica and all shards, if the command needs them.
     pub(super) gathered: Option<Arc<Gathered>>,
     pub(super) about: Arc<About>,
@@ -60,6 +63,14 @@ pub struct Observation {
 }
 
 impl Gathering {
+    /// Whether merging and formatting could exhaust the memory. A shard stores a path once, however many sessions watch
+    /// it, so a list of watches can be thousands of times larger than the watches themselves.
+    pub fn is_too_large(&self) -> bool {
+        let parts = self.gathered.iter().flat_map(|gathered| &gathered.parts);
+        let shards = parts.filter_map(|part| part.0.downcast_ref::<ShardPart>());
+        shards.map(|shard| shard.watched.expanded_bytes()).sum::<usize>() > self.listing_bytes_max
+    }
+
     /// Merges the reports. This may block on file access, and takes long if there are many connections or watches.
     pub fn finish(mut self) -> Observation {
         self.read_files();
@@ -128,9 +139,10 @@ impl Gathering {
             status.server.outstanding += part.outstanding;
             status.monitor.watches += part.watches;
             status.connections.extend(part.connections.iter().cloned());
-            for (session, paths) in &part.watched {
-                let paths = paths.iter().map(|path| path.to_string());
-                status.watches.entry(*session).or_default().extend(paths);
+            for (path, sessions) in part.watched.iter() {
+                for session in sessions {
+                    status.watches.entry(*session).or_default().insert(path.to_owned());
+                }
             }
         }
         status.server.latency = stats.operations.tally();

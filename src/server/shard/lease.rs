@@ -32,7 +32,7 @@ impl Lease {
         self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)
     }
 
-    fn until(&self) -> Instant {
+    pub(in crate::server) fn until(&self) -> Instant {
         Instant(self.until.load(Ordering::SeqCst))
     }
 

@@ -39,6 +39,7 @@ pub(super) mod slots;
 mod stats;
 mod turn;
 mod watch_budget;
+mod watch_list;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -56,7 +57,7 @@ use crate::admin::figures::Counter;
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::pipeline::auth;
 use crate::quorum::Membership;
-use crate::replica::message::{ConnectionId, ShardBatch, ShardItem, Standing, ToShard};
+use crate::replica::message::{ConnectionId, Question, ShardBatch, Standing, ToShard};
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, waiting};
 use crate::rt::inbox::{Closed, Receiver, Sender};
@@ -69,6 +70,7 @@ use super::messages::ToReplicaInbox;
 use super::options::ShardOptions;
 pub(super) use super::per_address::Door;
 use super::per_address::PerAddress;
+use super::vitals::Vitals;
 use askers::Askers;
 use connection::{Connection, Stage};
 pub use gathering::{Gathering, Observation};
@@ -81,6 +83,7 @@ use rounds::Rounds;
 use slots::Slots;
 use stats::ShardStats;
 use turn::Turn;
+use watch_list::WatchList;
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
@@ -130,6 +133,8 @@ pub(super) struct SharedCounts {
     pub(super) watch_bytes: Vec<AtomicUsize>,
     /// Until when shards may answer clients.
     pub(super) lease: Lease,
+    /// Signs of life, for health checks.
+    pub(super) vitals: Vitals,
     /// The client port after a reconfiguration; 0 if unchanged.
     pub(super) client_port: AtomicU16,
     /// The ensemble's configuration, once it has changed. Only changes and four-letter commands take the lock.
@@ -347,10 +352,10 @@ impl Shard {
             ToShard::Published(_) => state.waiting_for_version.drain(..).for_each(Waker::wake),
             ToShard::Displaced(connection) => state.close_at_once(connection),
             ToShard::Left(connection) => state.leave(connection, clock::now()),
-            ToShard::Tell(ask) => {
-                let part = state.part(&self.options, ask.question);
-                state.outgoing.items.push(ShardItem::Told(ask, part));
+            ToShard::Tell(ask) if ask.question == Question::Watches => {
+                spawn_local(self.clone().tell_watches(ask));
             }
+            ToShard::Tell(ask) => state.tell(&self.options, ask, WatchList::default()),
             ToShard::Answer(ask, gathered) => state.answer_word(self, ask.ticket, Some(gathered)),
             ToShard::Standing(standing, version) => {
                 state.stand(standing, version);
@@ -447,6 +452,7 @@ impl Shard {
             }
             {
                 let (state, now) = (&mut *self.state.borrow_mut(), clock::now());
+                self.shared.vitals.note_shard(self.number, now);
                 state.tell_heard(now);
                 state.end_worn();
                 state.release_abandoned_multis();

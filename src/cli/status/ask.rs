@@ -1,0 +1,208 @@
+//! Asks servers for their health, on a client port or an admin port, of this server or of Apache ZooKeeper.
+
+use std::io::{self, ErrorKind};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::admin::health::{Health, Role, State, parse_zxid};
+use crate::client::{self, HostPort};
+use crate::ids::{ServerId, Zxid};
+use crate::quorum::Membership;
+use crate::tls::Connector;
+
+const TIMED_OUT: &str = "no response in time";
+
+/// Part of Apache's response while it has no role.
+const NOT_SERVING: &str = "not currently serving requests";
+
+/// The kind of port that responded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Port {
+    Client,
+    Admin,
+}
+
+/// What one address reported.
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) address: HostPort,
+    /// The error says why there is no report.
+    pub(super) report: Result<(Port, Health), String>,
+}
+
+impl Answer {
+    pub(super) fn health(&self) -> Option<&Health> {
+        self.report.as_ref().ok().map(|(_, health)| health)
+    }
+}
+
+/// Asks all addresses in parallel, and returns within `timeout`.
+pub(super) fn all(addresses: Vec<HostPort>, tls: Option<&Connector>, timeout: Duration) -> Vec<Answer> {
+    let deadline = Instant::now() + timeout;
+    let start = |address: HostPort| {
+        let (sender, receiver) = mpsc::channel();
+        let server = Server { address: address.clone(), tls: tls.cloned(), timeout };
+        // The thread is never joined, because a name lookup or a trickling response can outlast every socket timeout.
+        let started = thread::Builder::new().spawn(move || sender.send(server.ask()).is_ok());
+        (address, started.map(|_| receiver))
+    };
+    let started: Vec<_> = addresses.into_iter().map(start).collect();
+    let finish = |(address, receiver): (HostPort, io::Result<mpsc::Receiver<_>>)| {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let report = receiver
+            .map_err(|error| format!("cannot start a thread: {error}"))
+            .and_then(|receiver| receiver.recv_timeout(left).unwrap_or_else(|_| Err(TIMED_OUT.to_owned())));
+        Answer { address, report }
+    };
+    started.into_iter().map(finish).collect()
+}
+
+struct Server {
+    address: HostPort,
+    tls: Option<Connector>,
+    timeout: Duration,
+}
+
+impl Server {
+    fn ask(&self) -> Result<(Port, Health), String> {
+        // Every client port allows `srvr`, and the line end makes an HTTP server reject it at once. Starting with HTTP
+        // instead would put a warning into Apache's log at each call.
+        let response = self.send("srvr\r\n")?;
+        if response.starts_with("HTTP/") {
+            return Ok((Port::Admin, self.ask_admin_port()?));
+        }
+        let mut health = parse_srvr(&response).ok_or_else(|| self.unexpected(&response))?;
+        if health.role.is_some_and(|role| role != Role::Standalone) {
+            // These commands fail unless the whitelist allows them.
+            add_conf(&mut health, &self.send("conf").unwrap_or_default());
+        }
+        if health.role == Some(Role::Leader) {
+            let mntr = self.send("mntr").unwrap_or_default();
+            health.synced_voters = synced_voters(field(&mntr, "zk_synced_followers\t").and_then(|n| n.parse().ok()));
+        }
+        Ok((Port::Client, health))
+    }
+
+    fn ask_admin_port(&self) -> Result<Health, String> {
+        if let Some(health) = Health::from_json(&self.get("/health/ready")?) {
+            return Ok(health);
+        }
+        // Apache's admin server has only commands.
+        let mut health = parse_server_stats(&self.get("/commands/server_stats")?)
+            .ok_or("this HTTP server is not the admin server of a ZooKeeper")?;
+        let command = |name: &str| self.get(&format!("/commands/{name}")).unwrap_or_default();
+        if health.role.is_some_and(|role| role != Role::Standalone) {
+            health.id = command("configuration")["server_id"].as_i64().map(ServerId);
+            health.voters = command("voting_view")["current_config"].as_object().map(|voters| voters.len() as u64);
+        }
+        if health.role == Some(Role::Leader) {
+            health.synced_voters = synced_voters(command("monitor")["synced_followers"].as_f64());
+        }
+        Ok(health)
+    }
+
+    /// The body of the response, or null if it is not JSON. With HTTP/1.0 the body is not chunked, and ends with the
+    /// connection.
+    fn get(&self, path: &str) -> Result<Value, String> {
+        let response = self.send(&format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address))?;
+        Ok(response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default())
+    }
+
+    fn send(&self, request: &str) -> Result<String, String> {
+        client::exchange(&self.address, request.as_bytes(), self.tls.as_ref(), self.timeout).map_err(
+            |error| match error.kind() {
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => TIMED_OUT.to_owned(),
+                ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+                ErrorKind::ConnectionReset => self.unexpected(""),
+                _ => error.to_string(),
+            },
+        )
+    }
+
+    fn unexpected(&self, response: &str) -> String {
+        let problem = if response.is_empty() { "connection closed without a response" } else { "unexpected response" };
+        let hint = if self.tls.is_none() { "; if the port requires TLS, use --tls or --cacert" } else { "" };
+        format!("{problem}{hint}")
+    }
+}
+
+/// The rest of the line that starts with `label`.
+fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(label))
+}
+
+/// The health that the `Mode` of `srvr` implies.
+fn of_mode(mode: &str) -> Option<Health> {
+    match mode {
+        "read-only" => Some(Health::new(State::ReadOnly)),
+        _ => Some(Health { role: Some(Role::parse(mode)?), ..Health::new(State::Serving) }),
+    }
+}
+
+fn parse_srvr(text: &str) -> Option<Health> {
+    if text.contains(NOT_SERVING) {
+        return Some(Health::new(State::NotServing));
+    }
+    Some(Health {
+        zxid: field(text, "Zxid: ").and_then(parse_zxid),
+        // The count includes the connection that asks.
+        connections: field(text, "Connections: ").and_then(|count| count.parse::<u64>().ok()?.checked_sub(1)),
+        ..of_mode(field(text, "Mode: ")?)?
+    })
+}
+
+fn add_conf(health: &mut Health, text: &str) {
+    health.id = field(text, "serverId=").and_then(|id| id.parse().ok()).map(ServerId);
+    let membership = text.split_once("membership: \n").and_then(|(_, lines)| Membership::parse_text(lines).ok());
+    health.voters = membership.map(|membership| membership.participants().count() as u64);
+}
+
+fn parse_server_stats(object: &Value) -> Option<Health> {
+    if object["error"].as_str().is_some_and(|error| error.contains(NOT_SERVING)) {
+        return Some(Health::new(State::NotServing));
+    }
+    let stats = &object["server_stats"];
+    Some(Health {
+        zxid: stats["last_processed_zxid"].as_i64().map(Zxid),
+        connections: stats["num_alive_client_connections"].as_u64(),
+        ..of_mode(stats["server_state"].as_str()?)?
+    })
+}
+
+/// Adds the leader to its followers. With the Prometheus provider, Apache prints their number as a float.
+fn synced_voters(followers: Option<f64>) -> Option<u64> {
+    followers.map(|followers| (followers as u64).saturating_add(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn responses_of_apache_are_understood() {
+        let srvr = "Zookeeper version: 3.8.0\nConnections: 3\nOutstanding: 0\nZxid: 0x10000001f\nMode: follower\n";
+        let stats = json!({
+            "server_stats": {
+                "last_processed_zxid": 0x1_0000_001f_i64, "server_state": "follower", "num_alive_client_connections": 2,
+            },
+            "error": null,
+        });
+        let follower = Health {
+            role: Some(Role::Follower),
+            zxid: Some(Zxid(0x1_0000_001f)),
+            connections: Some(2),
+            ..Health::new(State::Serving)
+        };
+        assert_eq!([parse_srvr(srvr), parse_server_stats(&stats)], [Some(follower.clone()), Some(follower)]);
+        let error = "This ZooKeeper instance is not currently serving requests";
+        for health in [parse_srvr(error), parse_server_stats(&json!({ "error": error }))] {
+            assert_eq!(health, Some(Health::new(State::NotServing)));
+        }
+        assert_eq!([parse_srvr("SSH-2.0\r\n"), parse_server_stats(&Value::Null)], [None, None]);
+    }
+}

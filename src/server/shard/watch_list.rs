@@ -1,0 +1,81 @@
+//! A copy of a shard's data watches, for `wchc`, `wchp` and `wchs`. A shard can have millions, so it copies them in
+//! slices and serves its clients in between.
+
+use crate::ids::SessionId;
+use crate::watch::{WatchTable, Watcher};
+
+/// The work of one slice, in the units of [`WatchTable::list_some`]. It takes well under a millisecond.
+const SLICE_WORK: usize = 4096;
+
+/// The approximate memory of a formatted watch, without its path.
+const ENTRY_BYTES: usize = 64;
+
+/// Watched paths with their sessions. It consists of three allocations, so another thread can free it without keeping
+/// the shard's allocator locked.
+#[derive(Debug, Default)]
+pub(super) struct WatchList {
+    text: String,
+    sessions: Vec<SessionId>,
+    /// For each path, where it ends in `text` and where its sessions end.
+    ends: Vec<(usize, usize)>,
+    /// Where the next slice starts in the table.
+    position: usize,
+}
+
+impl WatchList {
+    /// Copies the next slice, and returns whether more remain.
+    pub(super) fn add_slice(
+        &mut self,
+        table: &WatchTable,
+        mut session_of: impl FnMut(Watcher) -> Option<SessionId>,
+    ) -> bool {
+        let next = table.list_some(self.position, SLICE_WORK, |path, watchers| {
+            self.text.push_str(path);
+            self.sessions.extend(watchers.filter_map(&mut session_of));
+            self.ends.push((self.text.len(), self.sessions.len()));
+        });
+        next.inspect(|next| self.position = *next).is_some()
+    }
+
+    /// Each path and the sessions that watch it.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &[SessionId])> {
+        let starts = std::iter::once(&(0, 0)).chain(&self.ends);
+        starts.zip(&self.ends).map(|(start, end)| (&self.text[start.0..end.0], &self.sessions[start.1..end.1]))
+    }
+
+    /// The approximate size of a listing that repeats each path for each of its sessions.
+    pub(super) fn expanded_bytes(&self) -> usize {
+        self.iter().map(|(path, sessions)| (path.len() + ENTRY_BYTES) * sessions.len()).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::watch::{WatchKind, WatcherType};
+
+    #[test]
+    fn watches_that_outlast_the_copy_are_listed_once() {
+        let mut table = WatchTable::new(1);
+        let lasting: BTreeSet<_> = (0..3 * SLICE_WORK).map(|number| format!("/lasting/{number}")).collect();
+        for path in &lasting {
+            table.add(path, WatchKind::Data, Watcher(1));
+            table.add(path, WatchKind::Child, Watcher(2));
+            table.add(&format!("{path}/brief"), WatchKind::Data, Watcher(3));
+        }
+        let (mut list, mut slices) = (WatchList::default(), 1);
+        while list.add_slice(&table, |watcher| Some(SessionId(watcher.0.into()))) {
+            slices += 1;
+            for path in lasting.iter().skip(slices * 100).take(100) {
+                table.remove(&format!("{path}/brief"), WatcherType::Any, Watcher(3));
+                table.add(&format!("{path}/new"), WatchKind::Data, Watcher(3));
+            }
+        }
+        assert!(slices > 6, "{slices} slices");
+        let mut listed: Vec<_> = list.iter().filter(|(_, sessions)| *sessions != [SessionId(3)]).collect();
+        listed.sort_unstable();
+        assert!(listed.into_iter().eq(lasting.iter().map(|path| (path.as_str(), &[SessionId(1)][..]))));
+    }
+}
