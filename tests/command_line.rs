@@ -38,7 +38,8 @@ impl Running {
     }
 
     fn spawn(command: &mut Command) -> Self {
-        let mut child = command.args(["-D", "clientPort=0", "-D", "admin.serverPort=0"]).spawn().expect("the program starts");
+        let mut child =
+            command.args(["-D", "clientPort=0", "-D", "admin.serverPort=0"]).spawn().expect("the program starts");
         let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
         let banner: Vec<String> = lines.by_ref().take(6).map(|line| line.expect("text")).collect();
         let Some(port) = banner.last().and_then(|line| line.rsplit(':').next()?.parse().ok()) else {

@@ -25,8 +25,6 @@ from tests.lib.servers import free_port, zoo_binary
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT, WAIT_ALL = 17, 0x4206, 0x4207, 0x40000000
 # With short ticks, a thread counts as late after 2 s and as stuck after 5 s.
 SHORT_TICKS = {"tickTime": 100, "maxSessionTimeout": 40_000, "preAllocSize": 1024}
-APACHE_ADMIN_JARS = ("jetty9-server", "jetty9-servlet", "jetty9-http", "jetty9-io", "jetty9-util", "jetty9-security",
-                     "servlet-api", "jackson-core", "jackson-databind", "jackson-annotations")
 
 
 def wait_state(server, state, probe="/health/ready"):
@@ -253,7 +251,6 @@ def status_of_apache():
     """`status` understands both ports of an Apache member, with and without a quorum."""
     with new_ensemble(["zoo", "apache"]) as ensemble:
         apache = ensemble[2]
-        apache.class_path += "".join(f":/usr/share/java/{name}.jar" for name in APACHE_ADMIN_JARS)
         ensemble.start()
         for address in (apache.address, admin_address(apache)):
             output = wait_status("healthy", address)

@@ -39,7 +39,7 @@ fn row(answer: &Answer) -> [String; 7] {
     };
     [
         answer.address.to_string(),
-        cell(health.and_then(|health| health.id)),
+        cell(health.and_then(|health| health.id).map(|id| id.0)),
         cell(health.and_then(|health| health.role).map(Role::name)),
         health.map_or(UNREACHABLE, |health| health.state.name()).to_owned(),
         cell(health.and_then(|health| health.zxid)),

@@ -75,7 +75,7 @@ impl Shard {
         while self.state.borrow_mut().list_watches(&mut watched) {
             yield_now().await;
         }
-        self.state.borrow_mut().tell(&self.options, ask, watched);
+        self.state.borrow_mut().send_part(&self.options, ask, watched);
         self.end_turn();
     }
 }
@@ -146,7 +146,7 @@ impl State {
     }
 
     /// Sends this shard's part of an answer to the replica.
-    pub(super) fn tell(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
+    pub(super) fn send_part(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
         let part = self.part(options, ask.question, watched);
         self.outgoing.items.push(ShardItem::Told(ask, part));
     }

@@ -355,7 +355,7 @@ impl Shard {
             ToShard::Tell(ask) if ask.question == Question::Watches => {
                 spawn_local(self.clone().tell_watches(ask));
             }
-            ToShard::Tell(ask) => state.tell(&self.options, ask, WatchList::default()),
+            ToShard::Tell(ask) => state.send_part(&self.options, ask, WatchList::default()),
             ToShard::Answer(ask, gathered) => state.answer_word(self, ask.ticket, Some(gathered)),
             ToShard::Standing(standing, version) => {
                 state.stand(standing, version);
