@@ -40,6 +40,10 @@ const ACCEPTS_AT_ONCE: u32 = 8;
 /// data that one TLS key encrypts.
 const REQUESTS_MAX: u32 = 1000;
 
+/// The pause before each TLS handshake. Handshakes are expensive, and without a pause a flood of them would keep the
+/// thread from accepting connections. With it, most connections of the flood are evicted before they cost anything.
+const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
+
 /// How many file descriptors HTTP connections leave free, because the server stops if the log cannot open a file.
 /// Clients leave a third more, so health checks still work when clients have used all of theirs.
 fn files_reserved(files_max: u64) -> u64 {
@@ -62,12 +66,8 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        // A new socket gets the lowest free descriptor, so its number tells how many files are open.
         let files_max = files_max();
-        if u64::from(socket.as_raw_fd().unsigned_abs()) + files_reserved(files_max) >= files_max {
-            drop(socket);
-            connections.evict();
-        } else {
+        if let Some(socket) = outside_reserve(socket, files_max, &mut connections).await {
             let address = SocketAddr::new(address.ip().to_canonical(), address.port());
             let peer = Peer { interface: port.interface, address, is_secure: false, certificate_subject: None };
             let (transport, context) = (port.transport.clone(), context.clone());
@@ -78,6 +78,19 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
             tokio::task::yield_now().await;
         }
     }
+}
+
+/// Returns the socket unless it would occupy a reserved descriptor. It may take over that of an evicted connection.
+async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
+    // A new descriptor has the lowest free number, so the number tells how many files are open.
+    let fits =
+        |socket: &TcpStream| u64::from(socket.as_raw_fd().unsigned_abs()) + files_reserved(files_max) < files_max;
+    if fits(&socket) {
+        return Some(socket);
+    }
+    connections.evict();
+    tokio::task::yield_now().await;
+    socket.into_std().and_then(|socket| socket.try_clone()).and_then(TcpStream::from_std).ok().filter(fits)
 }
 
 /// Serves one connection until it ends or stays idle for too long.
@@ -132,6 +145,9 @@ async fn speak_https(
     activity: Arc<Activity>,
     context: Arc<Context>,
 ) -> io::Result<()> {
+    let turn = context.handshakes.lock().await;
+    sleep(HANDSHAKE_PAUSE).await;
+    drop(turn);
     let handshake = TlsAcceptor::from(acceptor.config()).accept(socket);
     let stream = timeout(context.options.idle_timeout, handshake).await??;
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);

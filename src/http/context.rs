@@ -32,6 +32,8 @@ const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// See the module documentation.
 pub(super) struct Context {
+    /// The connections that wait to begin a TLS handshake.
+    pub(super) handshakes: Queue<()>,
     pub(super) options: Options,
     pub(super) budget: Budget,
     /// Plain connections to an admin port that also accepts TLS (`insecure_admin_count`).
@@ -46,6 +48,7 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn new(options: Options) -> Self {
         Self {
+            handshakes: Queue::default(),
             options,
             budget: Budget::default(),
             insecure_connections: AtomicU64::new(0),

@@ -251,6 +251,7 @@ def status_of_apache():
     """`status` understands both ports of an Apache member, with and without a quorum."""
     with new_ensemble(["zoo", "apache"]) as ensemble:
         apache = ensemble[2]
+        apache.class_path += ":/usr/share/java/servlet-api.jar"
         ensemble.start()
         for address in (apache.address, admin_address(apache)):
             output = wait_status("healthy", address)
