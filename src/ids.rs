@@ -81,7 +81,9 @@ impl Epoch {
 /// no such id. 0 means unknown.
 ///
 /// If that leader has no data either, it starts a new history. The id then holds the byte `0xe5`, the time in units of
-/// 16 ms (38 bits) and 18 random bits. All other ids are random, and do not show when the history began.
+/// 16 ms (38 bits) and 18 random bits. A history that begins with the admin command `restore` has the byte `0xe6`, 48
+/// bits of the file's hash, and a count of the file's restores. All other ids are random. Only the first kind shows when
+/// the history began.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -91,6 +93,7 @@ impl HistoryId {
     pub const UNKNOWN: Self = Self(0);
 
     const BEGINNING_TAG: u64 = 0xe5;
+    const RESTORED_TAG: u64 = 0xe6;
     const RANDOM_BITS: u32 = 18;
 
     /// The id of a history that begins now, with an empty tree. `unix_ms` is the wall-clock time.
@@ -103,6 +106,24 @@ impl HistoryId {
     pub const fn of_existing_data(random: u64) -> Self {
         // Setting the lowest bit avoids `UNKNOWN`, and clearing the highest avoids the tag.
         Self(random >> 1 | 1)
+    }
+
+    /// The id after a member with this id is restored from the file with `hash`. Members choose the same id without
+    /// communicating.
+    ///
+    /// If this history began with the same file and `has_changed` since, the id must change. Otherwise the member would
+    /// get those changes back from its leader. If nothing has changed, the member may be the last one to be restored,
+    /// and keeps the id of the others.
+    #[must_use]
+    pub const fn after_restore(self, hash: u64, has_changed: bool) -> Self {
+        let first = Self::RESTORED_TAG << 56 | hash >> 16 << 8;
+        let count = if self.0 >> 8 == first >> 8 { self.0 + has_changed as u64 } else { 0 };
+        Self(first | count & 0xff)
+    }
+
+    /// Whether this history began with the admin command `restore`.
+    pub const fn is_restored(self) -> bool {
+        self.0 >> 56 == Self::RESTORED_TAG
     }
 
     const fn beginning(self) -> Option<u64> {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
 use super::absent;
+use super::command::NOT_SERVING;
 use super::figures::{Counter, Latency, Measure, Tally};
 use super::four_letter::Word;
 use super::java;
@@ -66,7 +67,6 @@ pub fn answer_not_allowed(word: Word) -> String {
 
 /// The response while the server is not serving requests. The trace mask still comes from [`Status`].
 pub fn answer_not_serving(word: Word, status: &Status) -> String {
-    const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
     match word {
         Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk | Word::TelnetClose => answer(word, status),
         Word::Isro => "null".to_owned(),
@@ -147,7 +147,7 @@ fn group<T: Display>(out: &mut String, heading: std::fmt::Arguments<'_>, members
     }
 }
 
-fn by_path(watches: &BTreeMap<SessionId, BTreeSet<String>>) -> BTreeMap<&str, BTreeSet<SessionId>> {
+pub(super) fn by_path(watches: &BTreeMap<SessionId, BTreeSet<String>>) -> BTreeMap<&str, BTreeSet<SessionId>> {
     let mut paths: BTreeMap<&str, BTreeSet<SessionId>> = BTreeMap::new();
     for (&session, watched) in watches {
         for path in watched {
@@ -184,8 +184,7 @@ fn conf(out: &mut String, status: &Status) {
 }
 
 fn connection_line(out: &mut String, connection: &ConnectionStatus, full: bool) {
-    // Java's interest set: 1 to read, 4 to write.
-    let interest = u8::from(connection.reading) + 4 * u8::from(connection.writing);
+    let interest = connection.interest_ops();
     put(
         out,
         format_args!(
@@ -203,7 +202,7 @@ fn connection_line(out: &mut String, connection: &ConnectionStatus, full: bool) 
                 ",sid={},lop={},est={},to={}",
                 session.id,
                 session.last_op.map_or("NA", operation_name),
-                session.established.0,
+                connection.accepted.0,
                 session.timeout_ms
             ),
         );
@@ -228,7 +227,7 @@ fn connection_line(out: &mut String, connection: &ConnectionStatus, full: bool) 
 }
 
 /// The name of a connection's last operation (`lop`), as `FinalRequestProcessor` gives it.
-fn operation_name(op: OpCode) -> &'static str {
+pub(super) fn operation_name(op: OpCode) -> &'static str {
     match op {
         OpCode::PING => "PING",
         OpCode::CREATE_SESSION => "SESS",
@@ -355,7 +354,7 @@ fn srvr(out: &mut String, status: &Status, with_clients: bool) {
 }
 
 /// Averages microsecond values and formats the result in milliseconds.
-fn average_ms(tally: &Tally) -> String {
+pub(super) fn average_ms(tally: &Tally) -> String {
     java::average(tally.sum, tally.count.saturating_mul(1000))
 }
 

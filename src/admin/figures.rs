@@ -76,6 +76,16 @@ names! {
         OtherEnsembleNamed = "ensemble_auth_fail",
         /// Clients whose ensemble name was not checked.
         EnsembleNotCompared = "ensemble_auth_skip",
+        /// Plain connections to an admin port that also accepts TLS.
+        InsecureAdmin = "insecure_admin_count",
+        /// `snapshot` commands that failed.
+        SnapshotErrors = "snapshot_error_count",
+        /// `snapshot` commands that came too soon after the previous one.
+        SnapshotsRateLimited = "snapshot_rate_limited_count",
+        /// `restore` commands that failed.
+        RestoreErrors = "restore_error_count",
+        /// `restore` commands that came too soon after the previous one.
+        RestoresRateLimited = "restore_rate_limited_count",
     }
 }
 
@@ -130,6 +140,8 @@ names! {
         ProposalTime = "proposal_process_time",
         /// One transaction's share of a log write and sync, microseconds.
         SyncProcessTime = "sync_process_time",
+        /// One `restore` command, microseconds.
+        RestoreTime = "restore_time",
     }
 }
 
@@ -151,6 +163,7 @@ impl Measure {
                 | Self::PrepTime
                 | Self::ProposalTime
                 | Self::SyncProcessTime
+                | Self::RestoreTime
         )
     }
 }
@@ -214,11 +227,17 @@ impl Latency {
 ///
 /// A metric exists once it is declared or recorded. Other metrics are not reported, because an unmeasured zero would be
 /// misleading.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Figures {
     counters: [Option<u64>; Counter::ALL.len()],
     measures: [Option<Tally>; Measure::ALL.len()],
     latencies: [Option<Histogram>; Latency::ALL.len()],
+}
+
+impl Default for Figures {
+    fn default() -> Self {
+        Self { counters: [None; _], measures: [None; _], latencies: [const { None }; _] }
+    }
 }
 
 impl Figures {

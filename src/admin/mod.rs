@@ -3,13 +3,18 @@
 //! [`answer()`] returns the same text as Apache's server. [`needs`] lists the parts of a [`Status`] that the server
 //! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it
 //! sends the text. Metrics of components that this server lacks are zero.
+//!
+//! [`command`] names the admin commands of the HTTP interface, and [`report`] formats the same status as their [`json`].
 
 mod absent;
 mod answer;
+pub mod command;
 pub mod figures;
 pub mod four_letter;
 mod java;
+pub mod json;
 pub mod keyed;
+pub mod report;
 pub mod status;
 pub mod version;
 

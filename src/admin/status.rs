@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::figures::{Figures, Tally};
 use super::keyed::Keyed;
-use crate::ids::{SessionId, Zxid};
+use crate::ids::{ServerId, SessionId, Zxid};
 use crate::latency::{Operations, Stages};
 use crate::time::WallTime;
 use crate::wire::op::OpCode;
@@ -180,6 +180,52 @@ pub struct EnsembleStatus {
     pub leader: Option<LeaderStatus>,
     /// On the leader: how many transactions each learner lags behind.
     pub lags: BTreeMap<i64, u64>,
+    /// The leader, if known.
+    pub leader_id: Option<ServerId>,
+    /// On the leader: the observers that are up to date.
+    pub observers: Vec<ObserverStatus>,
+}
+
+/// An observer's connection to the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ObserverStatus {
+    /// The observer's id.
+    pub server: ServerId,
+    /// The observer's address.
+    pub peer: SocketAddr,
+    /// When the connection was accepted.
+    pub established: WallTime,
+    /// Groups of packets that wait to be sent.
+    pub queued: u64,
+    /// Bytes of those packets.
+    pub queued_bytes: u64,
+    /// The traffic since the connection was accepted.
+    pub counts: PacketCounts,
+    /// The last transaction that the leader has sent.
+    pub last_zxid: Zxid,
+}
+
+/// The traffic between a leader and a learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PacketCounts {
+    /// Packets from the learner.
+    pub received: u64,
+    /// Packets to the learner.
+    pub sent: u64,
+    /// Requests that the learner has forwarded.
+    pub requests: u64,
+}
+
+impl PacketCounts {
+    /// The traffic since `earlier`.
+    #[must_use]
+    pub const fn since(self, earlier: Self) -> Self {
+        Self {
+            received: self.received.saturating_sub(earlier.received),
+            sent: self.sent.saturating_sub(earlier.sent),
+            requests: self.requests.saturating_sub(earlier.requests),
+        }
+    }
 }
 
 /// The status of a leader.
@@ -212,6 +258,10 @@ impl LeaderStatus {
 pub struct ConnectionStatus {
     /// The client's address.
     pub peer: SocketAddr,
+    /// When the connection was accepted.
+    pub accepted: WallTime,
+    /// Whether it uses TLS.
+    pub is_secure: bool,
     /// Whether the server is reading from it. False under back-pressure, and for the connection that sent the command.
     pub reading: bool,
     /// Whether answers wait to be written.
@@ -228,6 +278,13 @@ pub struct ConnectionStatus {
     pub expires: Option<WallTime>,
 }
 
+impl ConnectionStatus {
+    /// Java's interest set: 1 to read, 4 to write.
+    pub(super) fn interest_ops(&self) -> u8 {
+        u8::from(self.reading) + 4 * u8::from(self.writing)
+    }
+}
+
 /// Session details of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSession {
@@ -235,8 +292,6 @@ pub struct ConnectionSession {
     pub id: SessionId,
     /// The last operation answered; `None` before the first.
     pub last_op: Option<OpCode>,
-    /// When the connection was accepted.
-    pub established: WallTime,
     /// Negotiated timeout, milliseconds.
     pub timeout_ms: u32,
     /// xid of the last request answered; `None` if it was a ping or the like.

@@ -17,6 +17,7 @@ mod setting;
 pub mod shell;
 mod snapshot;
 mod summary;
+mod supervisor;
 mod takeover;
 
 use std::process::ExitCode;

@@ -2,6 +2,7 @@
 
 use std::backtrace::Backtrace;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -10,20 +11,23 @@ use super::configure::{has_ipv6, load, log_notices, server_options};
 use super::failure::Failure;
 use super::logging::{self, complain, say};
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, takeover};
+use super::supervisor::{RestoreResult, Supervisor};
+use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, takeover};
 use crate::admin::version::VERSION;
 use crate::config::{self, Config};
 use crate::http::HttpServer;
 use crate::rt::limits;
 use crate::rt::signal::{self, Signal};
 use crate::server::node::Server;
+use crate::server::options::Options;
+use crate::server::restore::{self, Staging};
+use crate::storage::apache::restore::Outcome;
 
 /// Runs the server until it is stopped or fails.
 pub(super) fn run(args: &RunArgs) -> ExitCode {
     end_with_any_panic();
-    match start(args) {
-        Ok(None) => ExitCode::SUCCESS,
-        Ok(Some(Started { server, http: _http, banner })) => serve(server, &banner),
+    match start(args).and_then(|started| started.map_or(Ok(ExitCode::SUCCESS), |started| serve(started, args))) {
+        Ok(code) => code,
         Err(failure) => {
             failure.complain();
             ExitCode::from(failure.code)
@@ -52,12 +56,18 @@ struct Started {
     server: Server,
     http: Option<HttpServer>,
     banner: String,
+    config: Config,
+    staging: Staging,
+}
+
+fn configuration(args: &RunArgs) -> Result<Config, Failure> {
+    let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
+    Ok(load(&source, &args.settings)?)
 }
 
 /// Starts the server. Returns `None` with `--check`.
 fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
-    let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
-    let config = load(&source, &args.settings)?;
+    let config = configuration(args)?;
     log_notices(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
@@ -76,6 +86,8 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let mut options = server_options(&config)?;
     // This must follow the check for a missing log. Without its log, this server's data would appear outdated.
     takeover::before_start(&config, &options)?;
+    finish_restore(&config, &options)?;
+    let staging = Staging::of(&options);
     if let Some(quorum) = &config.quorum {
         config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
     }
@@ -85,6 +97,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     }
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
     config::expect_log(&storage.data_dir, &storage.data_log_dir);
+    restore::discard_upload(&staging);
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(
         target: "server",
@@ -99,7 +112,45 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     } else {
         banner(&config, address, secure, server.is_direct(), &urls)
     };
-    Ok(Some(Started { server, http, banner }))
+    Ok(Some(Started { server, http, banner, config, staging }))
+}
+
+/// Installs the snapshot that the admin command `restore` has staged, if there is one.
+fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>, Failure> {
+    let outcome = restore::finish(options).map_err(|error| {
+        let advice =
+            "remove the cause and start again; the file restore.staged.* must stay until the restore is complete";
+        let problem = format!("cannot complete the restore: {error}");
+        Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(advice))
+    })?;
+    match &outcome {
+        Some(Outcome::Installed(zxid)) => {
+            tracing::warn!(target: "server", %zxid, "restored snapshot; the old files are kept as *.replaced");
+        }
+        Some(Outcome::NoRoom(error)) => {
+            tracing::error!(target: "server", %error, "no space to restore, keeping the old data")
+        }
+        None => {}
+    }
+    Ok(outcome)
+}
+
+/// Starts a new server with the restored data. Also returns the result for the admin command.
+fn restart(config: &mut Config, args: &RunArgs, http: &HttpServer) -> Result<(Server, RestoreResult), Failure> {
+    http.detach();
+    if config.tree.reconfig_enabled {
+        // The members may have changed since startup.
+        *config = configuration(args)?;
+    }
+    let options = server_options(config)?;
+    let result = match finish_restore(config, &options)? {
+        Some(Outcome::Installed(zxid)) => Ok(zxid),
+        Some(Outcome::NoRoom(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
+        None => Err("Restore failed, the data is unchanged: the staged file was removed".to_owned()),
+    };
+    let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;
+    http.attach(server.inspector());
+    Ok((server, result))
 }
 
 /// Minimum address space, which includes the space that threads reserve but do not use. With less, the server fails at
@@ -141,8 +192,14 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
 
 /// Waits until the server stops. The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP
 /// does not count as a second signal, because a closing terminal can send it twice.
-fn serve(server: Server, banner: &str) -> ExitCode {
-    let stop = server.stopper();
+fn serve(started: Started, args: &RunArgs) -> Result<ExitCode, Failure> {
+    let Started { mut server, http, banner, mut config, staging } = started;
+    let supervisor = Arc::new(Supervisor::new(staging));
+    supervisor.supervise(&server);
+    if let Some(http) = &http {
+        http.restore_through(supervisor.clone());
+    }
+    let signaled = supervisor.clone();
     let asked = AtomicBool::new(false);
     let watch = signal::watch(move |signal| {
         if asked.swap(true, Ordering::Relaxed) {
@@ -154,24 +211,29 @@ fn serve(server: Server, banner: &str) -> ExitCode {
             std::process::exit(i32::from(EXIT_FAILED));
         }
         tracing::info!(target: "server", ?signal, "shutting down");
-        stop();
+        signaled.shut_down();
     });
     let _watch = match watch {
         Ok(watch) => watch,
         Err(error) => {
             complain(format_args!("zoo-server: cannot install signal handlers: {error}"));
-            return ExitCode::from(EXIT_FAILED);
+            return Ok(ExitCode::from(EXIT_FAILED));
         }
     };
     // Print the banner after the signal handlers are installed. A signal sent in response to it must cause a clean
     // shutdown.
-    say(banner);
-    match server.wait() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
+    say(&banner);
+    loop {
+        if let Err(error) = server.wait() {
             complain(format_args!("zoo-server: {error}"));
-            ExitCode::from(EXIT_FAILED)
+            return Ok(ExitCode::from(EXIT_FAILED));
         }
+        let Some((reply, http)) = supervisor.take_restore().zip(http.as_ref()) else { return Ok(ExitCode::SUCCESS) };
+        let result;
+        (server, result) = restart(&mut config, args, http)?;
+        supervisor.supervise(&server);
+        // The send fails only if the HTTP thread has stopped.
+        let _ = reply.send(result);
     }
 }
 

@@ -8,13 +8,16 @@ use super::dynamic::DynamicFiles;
 use super::{Config, Listen, PurgeWhen, QuorumConfig, folder};
 use crate::admin::status::{About as Told, ConfStatus, EnvironmentStatus, MemberStatus};
 use crate::ids::ServerId;
-use crate::quorum::{ChangeRules, PeerType};
+use crate::quorum::{ChangeRules, HostPort, PeerType};
 use crate::time::Instant;
 use crate::zab::HistoryOptions;
 use crate::{http, pipeline, replica, server, storage, tree};
 
 /// Larger than Java's 50, because all clients of a failed server reconnect at once.
 const LISTEN_BACKLOG_DEFAULT: u32 = 1024;
+
+/// The folder in `dataDir` where the admin command `snapshot` saves its file.
+const BACKUP_FOLDER: &str = "admin-snapshot";
 
 /// The server id in the session ids of a standalone server, regardless of `myid` (`ZooKeeperServer`).
 const STANDALONE_SESSION_SERVER_ID: ServerId = ServerId(1);
@@ -109,6 +112,22 @@ impl Config {
             metrics: self.http.metrics.map(|listen| address(listen, has_ipv6)),
             command_path: self.http.command_path.clone(),
             idle_timeout: self.http.idle_timeout,
+            commands: self.command_options(),
+        }
+    }
+
+    fn command_options(&self) -> http::options::CommandOptions {
+        let client_address = self.client.listen.map(|listen| address(listen, false));
+        http::options::CommandOptions {
+            is_snapshot_enabled: self.http.is_snapshot_enabled,
+            is_restore_enabled: self.http.is_restore_enabled,
+            interval: self.http.rate_limit_interval,
+            // The admin port verifies certificates itself, even if the client port has no TLS.
+            auth: pipeline::auth::Options { x509: true, ..self.auth_options() },
+            backup_folder: self.storage.data_dir.join(BACKUP_FOLDER),
+            client_address: client_address.map(|own| HostPort { host: own.ip().to_string(), port: own.port() }),
+            initial_configuration: self.http.disclosure.file.clone(),
+            properties: self.http.disclosure.properties.clone(),
         }
     }
 

@@ -2,8 +2,10 @@
 //!
 //! Sources: `AdminServerFactory`, `JettyAdminServer`, `PrometheusMetricsProvider`.
 
+use std::path::Path;
 use std::time::Duration;
 
+use super::disclosure::Disclosure;
 use super::error::ConfigError;
 use super::listen::{self, Listen};
 use super::notices::NoticeKind;
@@ -15,6 +17,7 @@ use crate::tls::{ClientAuth, Protocol};
 const ADMIN_PORT_DEFAULT: u16 = 8080;
 const METRICS_PORT_DEFAULT: u16 = 7000;
 const IDLE_TIMEOUT_DEFAULT_MS: i32 = 30_000;
+const RATE_LIMIT_DEFAULT_MS: i32 = 300_000;
 
 /// The provider that opens the Prometheus port.
 const PROMETHEUS_PROVIDER: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
@@ -33,6 +36,14 @@ pub struct HttpConfig {
     pub command_path: String,
     /// `admin.idleTimeout`.
     pub idle_timeout: Duration,
+    /// `admin.snapshot.enabled`.
+    pub is_snapshot_enabled: bool,
+    /// `admin.restore.enabled`.
+    pub is_restore_enabled: bool,
+    /// `admin.rateLimiterIntervalInMS`.
+    pub rate_limit_interval: Duration,
+    /// The configuration as the admin commands show it.
+    pub disclosure: Disclosure,
 }
 
 /// The admin port.
@@ -47,14 +58,24 @@ pub struct AdminConfig {
 }
 
 impl HttpConfig {
-    pub(super) fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
+    pub(super) fn read(settings: &mut Settings, file: Option<&Path>) -> Result<Self, ConfigError> {
         // As in Apache's server, every other value enables it.
         let is_enabled = settings.text("admin.enableServer").is_none_or(|setting| setting.value != "false");
         let admin = if is_enabled { Some(AdminConfig::read(settings)?) } else { None };
         let idle_ms = u64::try_from(settings.lenient_int("admin.idleTimeout", IDLE_TIMEOUT_DEFAULT_MS)).unwrap_or(0);
         // Jetty treats zero as "no timeout". Here it means a day.
         let idle_timeout = if idle_ms > 0 { Duration::from_millis(idle_ms) } else { Duration::from_hours(24) };
-        Ok(Self { admin, metrics: metrics(settings)?, command_path: command_path(settings)?, idle_timeout })
+        let interval_ms = settings.lenient_int("admin.rateLimiterIntervalInMS", RATE_LIMIT_DEFAULT_MS);
+        Ok(Self {
+            admin,
+            metrics: metrics(settings)?,
+            command_path: command_path(settings)?,
+            idle_timeout,
+            is_snapshot_enabled: settings.flag("admin.snapshot.enabled", true),
+            is_restore_enabled: settings.flag("admin.restore.enabled", true),
+            rate_limit_interval: Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0)),
+            disclosure: Disclosure::new(file, settings),
+        })
     }
 
     /// Whether any HTTP port is enabled.

@@ -161,7 +161,7 @@ fn assemble(
     let client = ClientConfig::read(&mut settings, listen, session.read_only_mode)?;
     let security = security::load(&mut settings, secure_listen)?;
     let access = AccessConfig::read(&mut settings, &security)?;
-    let http = HttpConfig::read(&mut settings)?;
+    let http = HttpConfig::read(&mut settings, file)?;
     let tree = TreeConfig::read(&mut settings)?;
     let cores = Cores::read(&mut settings, machine, &storage.data_log_dir)?;
     if tree.extended_types && my_id.is_some_and(|id| id > 254) {

@@ -7,7 +7,7 @@ use super::error::{ConfigError, ErrorKind, Location};
 use super::properties;
 
 /// Some editors write this at the start of UTF-8 files.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Returns the entries, and whether the file is pure ASCII.
 pub(super) fn read_properties(path: &Path) -> Result<(Vec<properties::Entry>, bool), ConfigError> {

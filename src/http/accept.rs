@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -23,6 +22,7 @@ use super::context::Context;
 use super::exchange::{Interface, Peer, WithHeader};
 use super::options::Transport;
 use super::routes;
+use crate::admin::figures::Counter;
 use crate::rt::limits;
 use crate::tls::{self, Acceptor, TLS_HANDSHAKE};
 
@@ -91,7 +91,7 @@ async fn negotiate(
         Transport::Plain => None,
         Transport::Either(acceptor) if starts_with_tls(&socket).await? => Some(acceptor),
         Transport::Either(_) => {
-            context.insecure_connections.fetch_add(1, Ordering::Relaxed);
+            context.count(Counter::InsecureAdmin);
             None
         }
         Transport::Secure(acceptor) if starts_with_tls(&socket).await? => Some(acceptor),

@@ -1,6 +1,5 @@
 //! The state that all handlers share.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,8 +7,10 @@ use tokio::sync::Mutex as Queue;
 use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
+use super::commands::state::State as CommandState;
 use super::options::Options;
 use crate::admin::Word;
+use crate::admin::figures::{Counter, Figures, Measure};
 use crate::rt::clock;
 use crate::server::Observation;
 use crate::server::inspector::{Inspector, Unavailable};
@@ -28,8 +29,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub(super) struct Context {
     pub(super) options: Options,
     pub(super) budget: Budget,
-    /// Plain connections to an admin port that also accepts TLS (`insecure_admin_count`).
-    pub(super) insecure_connections: AtomicU64,
+    pub(super) commands: CommandState,
+    /// The metrics of the HTTP interfaces, which the server includes in its own.
+    figures: Arc<Mutex<Figures>>,
     inspector: Mutex<Option<Inspector>>,
     /// One queue for each kind of query, so that expensive queries do not delay health checks.
     queues: Mutex<Vec<(Word, Arc<Queue<()>>)>>,
@@ -40,14 +42,28 @@ impl Context {
         Self {
             options,
             budget: Budget::default(),
-            insecure_connections: AtomicU64::new(0),
+            commands: CommandState::default(),
+            figures: Arc::default(),
             inspector: Mutex::default(),
             queues: Mutex::default(),
         }
     }
 
     pub(super) fn attach(&self, inspector: Inspector) {
+        inspector.include_figures(self.figures.clone());
         *self.inspector.lock().unwrap_or_else(PoisonError::into_inner) = Some(inspector);
+    }
+
+    pub(super) fn detach(&self) {
+        *self.inspector.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    pub(super) fn count(&self, counter: Counter) {
+        self.figures.lock().unwrap_or_else(PoisonError::into_inner).add(counter, 1);
+    }
+
+    pub(super) fn record(&self, measure: Measure, took: Duration) {
+        self.figures.lock().unwrap_or_else(PoisonError::into_inner).record(measure, took.as_micros() as u64);
     }
 
     /// The handle of the server, once it has started.

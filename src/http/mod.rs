@@ -10,17 +10,22 @@
 //! | `accept` | accepts connections, with or without TLS, and speaks HTTP on them |
 //! | `connections` | limits the number of connections and closes idle ones |
 //! | `routes` | maps each path to its handler |
+//! | `commands/` | Apache's admin commands |
+//! | `restorer` | the interface through which `restore` replaces the server's data |
 //! | `context` | the state that handlers share, including paced access to the server's status |
 //! | `exchange` | requests and responses |
 //! | `budget` | limits the memory of unsent responses |
 
 mod accept;
 mod budget;
+mod commands;
 mod connections;
 mod context;
 mod exchange;
 pub mod options;
+mod restorer;
 mod routes;
 mod runtime;
 
+pub use restorer::Restorer;
 pub use runtime::{HttpServer, Interface, StartError};

@@ -1,8 +1,11 @@
 //! Options of the HTTP interfaces. `config` fills them from the operator's configuration.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::pipeline::auth;
+use crate::quorum::HostPort;
 use crate::tls::Acceptor;
 
 /// Options of all HTTP interfaces.
@@ -16,6 +19,29 @@ pub struct Options {
     pub command_path: String,
     /// A connection that transfers nothing for this long is closed (`admin.idleTimeout`).
     pub idle_timeout: Duration,
+    /// The admin commands.
+    pub commands: CommandOptions,
+}
+
+/// Options of the admin commands.
+#[derive(Clone, Debug, Default)]
+pub struct CommandOptions {
+    /// `admin.snapshot.enabled`.
+    pub is_snapshot_enabled: bool,
+    /// `admin.restore.enabled`.
+    pub is_restore_enabled: bool,
+    /// The minimum time between two snapshots, and between two restores (`admin.rateLimiterIntervalInMS`).
+    pub interval: Duration,
+    /// How the clients of `snapshot` and `restore` authenticate.
+    pub auth: auth::Options,
+    /// Where `snapshot?streaming=false` saves its file.
+    pub backup_folder: PathBuf,
+    /// The address of the client port at startup.
+    pub client_address: Option<HostPort>,
+    /// The text of zoo.cfg, without secrets.
+    pub initial_configuration: String,
+    /// The settings as Java system properties, sorted and without secrets.
+    pub properties: Vec<(String, String)>,
 }
 
 /// The admin port.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
 
+use super::commands;
 use super::context::Context;
 use super::exchange::{Interface, Peer, Request, Response, empty, error_text};
 
@@ -16,6 +17,9 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
     let path = request.uri().path().to_owned();
     match (peer.interface, path.as_str()) {
         (Interface::Metrics, _) => error_text(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics"),
+        (Interface::Admin, path) if let Some(name) = commands::name_in(path, &context.options.command_path) => {
+            commands::respond(context, peer, name, request).await
+        }
         (Interface::Admin, _) => {
             let commands = &context.options.command_path;
             error_text(

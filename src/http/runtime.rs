@@ -13,6 +13,7 @@ use super::accept::{self, Port};
 use super::context::Context;
 pub use super::exchange::Interface;
 use super::options::{Options, Transport};
+use super::restorer::Restorer;
 use crate::rt::limits;
 use crate::rt::listener::{self, BindError};
 use crate::server::inspector::Inspector;
@@ -79,6 +80,16 @@ impl HttpServer {
     /// Connects the interfaces to a server that has started.
     pub fn attach(&self, inspector: Inspector) {
         self.context.attach(inspector);
+    }
+
+    /// Disconnects the interfaces from a server that restarts. Responses say that it is starting again.
+    pub fn detach(&self) {
+        self.context.detach();
+    }
+
+    /// Enables the `restore` command. Only the first call has an effect.
+    pub fn restore_through(&self, restorer: Arc<dyn Restorer>) {
+        self.context.commands.restorer.get_or_init(|| restorer);
     }
 
     /// The scheme (`http` or `https`) and the address of the admin port, if it is open.

@@ -31,6 +31,18 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
     if identities.iter().any(is_allowed) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
+/// Whether the client is a super user, or entries that name its identities grant it all permissions. Unlike [`check`],
+/// this ignores `world:anyone` and `skipACL`, which admit every client.
+pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Options) -> bool {
+    let granted = |id: &Id<'_>| match Scheme::named(&id.scheme, options) {
+        _ if id.scheme == "super" => Perms::ALL,
+        Some(scheme) => scheme.allowed(entry, &id.id, options),
+        None => Perms(0),
+    };
+    let all = identities.iter().map(granted).fold(Perms(0), Perms::and);
+    all.and(Perms::ALL) == all
+}
+
 /// Check results are cached for clients with more identities than this.
 pub(super) const FEW_IDENTITIES: usize = 16;
 

@@ -2,17 +2,19 @@
 
 use std::any::Any;
 use std::fmt;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::{Milestones, Namespaces, Stages, Tally};
-use crate::time::Instant;
+use crate::time::{Instant, WallTime};
 use crate::tree::Version;
 use crate::wire::acl::Id;
 use crate::wire::connect::Password;
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
+use crate::zab::LinkId;
 
 use super::batch::Published;
 pub use super::connection_id::ConnectionId;
@@ -329,6 +331,31 @@ pub struct LearnerReport {
     pub acked: Zxid,
     /// Number of proposals that it has not acknowledged.
     pub lag: u64,
+    /// Number of requests that it has forwarded.
+    pub requests: u64,
+    /// Its connection, unless that is closing.
+    pub link: Option<LinkReport>,
+}
+
+/// A learner's connection to the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkReport {
+    /// The connection.
+    pub id: LinkId,
+    /// The learner's address.
+    pub peer: SocketAddr,
+    /// When the connection was accepted.
+    pub opened: WallTime,
+    /// Packets from the learner.
+    pub received: u64,
+    /// Packets to the learner.
+    pub sent: u64,
+    /// The highest zxid in a packet to the learner.
+    pub last_sent: Zxid,
+    /// Entries in the send queue. The replica does not see that queue, so its shell fills this in.
+    pub queued: u64,
+    /// Bytes in the send queue.
+    pub queued_bytes: u64,
 }
 
 /// A session, for `dump`.

@@ -15,6 +15,7 @@
 //! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
 //! | [`read_only`] | the same folder for other threads and processes, which only read |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
+//! | [`files`] | whole files beside the data folder: backups and uploads |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`faulty`] | disk fault injection |
 //! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
@@ -28,6 +29,7 @@ pub mod clock;
 pub mod exchange;
 pub mod executor;
 pub mod faulty;
+pub mod files;
 pub mod inbox;
 pub mod interrupts;
 pub mod limits;

@@ -1,13 +1,14 @@
 //! Read access to a running server for the operator interfaces, which run on other threads.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
 use thiserror::Error;
 use tokio::sync::oneshot;
 
 use super::shard::{Gathering, SharedCounts, ToShardInbox};
 use crate::admin::Word;
+use crate::admin::figures::Figures;
 use crate::rt::inbox::{Sender, TrySendError};
 
 /// A handle that asks a running server for its status. Cheap to clone.
@@ -53,6 +54,11 @@ impl Inspector {
             Err(TrySendError::Full(_)) => Err(Unavailable::Unresponsive),
             Err(TrySendError::Closed(_)) => Err(Unavailable::Stopping),
         }
+    }
+
+    /// Adds the metrics of the HTTP interfaces to every later `mntr`. Only the first call has an effect.
+    pub fn include_figures(&self, figures: Arc<Mutex<Figures>>) {
+        self.shared.http_figures.get_or_init(|| figures);
     }
 
     /// Sets the mask that `gtmk` reports. It has no other effect.

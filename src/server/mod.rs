@@ -7,6 +7,7 @@
 //! | `options` | the startup options, which `config` fills |
 //! | `storage_folder` | opens, locks and recovers the data directory |
 //! | `takeover` | imports and exports Apache's data |
+//! | [`backup`], [`restore`] | the tree as one of Apache's snapshot files, for the admin commands |
 //! | `shard/` | one executor's share of the clients |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
@@ -23,6 +24,7 @@
 
 mod acceptor;
 mod backlog;
+pub mod backup;
 mod disk_watch;
 pub mod embedded;
 pub mod inspector;
@@ -35,6 +37,7 @@ pub mod options;
 mod peers;
 mod per_address;
 mod replica_shell;
+pub mod restore;
 mod shard;
 mod storage_folder;
 pub mod takeover;

@@ -348,7 +348,8 @@ fn read_history(disk: &mut dyn Disk) -> Result<HistoryId, StorageError> {
     Ok(if is_sound { HistoryId(get_u64(&bytes, 8)) } else { HistoryId::UNKNOWN })
 }
 
-fn save_history(disk: &mut dyn Disk, history: HistoryId) -> Result<(), StorageError> {
+/// Saves the history id durably. No I/O may be in flight.
+pub(super) fn save_history(disk: &mut dyn Disk, history: HistoryId) -> Result<(), StorageError> {
     if read_history(disk)? == history {
         return Ok(());
     }

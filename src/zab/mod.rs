@@ -160,6 +160,8 @@ pub struct Options {
     pub reported_epoch: Epoch,
     /// The history id of this server's data.
     pub history: HistoryId,
+    /// For a learner: its data was restored from a snapshot file, and it has not had a leader since.
+    pub is_newly_restored: bool,
     /// For a leader: whether other servers may already know the history id. If not, the id was just generated.
     pub is_named: bool,
     /// Whether this server's history certainly has all writes that it has acknowledged. If not, a leader must not count
@@ -188,6 +190,7 @@ impl Options {
             record_bytes_max: usize::MAX,
             reported_epoch: Epoch(0),
             history: HistoryId::UNKNOWN,
+            is_newly_restored: false,
             is_named: true,
             is_counted: true,
             key: KeyUse::Unable,

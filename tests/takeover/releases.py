@@ -26,6 +26,7 @@ SOURCES = {
     "3.6.2": "pyspark==3.3.4",
     "3.7.1": "apache-flink-libraries==1.18.1",
     "3.9.3": "pyspark==4.0.1",
+    "3.9.5": "pyspark==4.2.0",
 }
 # Flink's jars relocate all classes into their own packages, and newer ones are part of a large jar. Only 3.6 needs
 # commons-lang 2. Debian has all other jars that a server needs.

@@ -26,6 +26,8 @@ fn tally(values: &[u64]) -> Tally {
 fn connection(peer: &str, session: Option<ConnectionSession>, expires: i64) -> ConnectionStatus {
     ConnectionStatus {
         peer: peer.parse().unwrap(),
+        accepted: WallTime(1_795_358_777_182),
+        is_secure: false,
         reading: true,
         writing: false,
         queued: 0,
@@ -74,7 +76,6 @@ fn status() -> Status {
     let session = ConnectionSession {
         id: SESSION,
         last_op: Some(OpCode::EXISTS),
-        established: WallTime(1_795_358_777_182),
         timeout_ms: 30_000,
         last_cxid: Some(6),
         last_zxid: Zxid(3),
@@ -333,7 +334,7 @@ fn members_of_an_ensemble() {
         elections: 1,
         leader: Some(part),
         lags: BTreeMap::from([(1, 0), (4, 7)]),
-        ..Default::default()
+        ..Default::default()..Default::default()
     });
     assert!(answer(Word::Conf, &leader).ends_with(
         "serverId=2\ninitLimit=10\nsyncLimit=5\nelectionAlg=3\nelectionPort=24682\nquorumPort=24672\npeerType=0\n\

@@ -7,6 +7,7 @@ use super::leading::Leading;
 use super::looking::Looking;
 use super::role::Role;
 use crate::election::Outcome;
+use crate::ids::Epoch;
 use crate::replica::message::Standing;
 use crate::wire::election::ServerState;
 use crate::zab;
@@ -64,6 +65,7 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.strangers = cx.strangers();
     options.force_snapshot_sync = cx.options.force_snapshot_sync;
     options.history = cx.disk.epochs().history;
+    options.is_newly_restored = options.history.is_restored() && cx.disk.epochs().current == Epoch(0);
     options.want_snapshot = want_snapshot;
     options.key = cx.core.pipeline().key_use();
     options.record_bytes_max = cx.core.pipeline().record_len_max();

@@ -7,7 +7,7 @@ use super::stopwatch::Stopwatch;
 use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{HostPort, Membership};
-use crate::replica::message::{Question, ToShard};
+use crate::replica::message::{Gathered, Question, ToShard};
 use crate::replica::{Action, Replica};
 use crate::rt::clock;
 use crate::rt::inbox::Sender;
@@ -108,6 +108,7 @@ impl Output {
             ToShard::Answer(ask, gathered) => {
                 let gathered = Arc::make_mut(gathered);
                 self.watch.add_to(ask.question, gathered);
+                self.add_send_queues(gathered);
                 match ask.question {
                     Question::ResetStats => self.measure(Meters::reset),
                     Question::Stats => self.measure(|meters| gathered.parts.extend(meters.parts())),
@@ -129,6 +130,15 @@ impl Output {
                 self.announce(version);
             }
             _ => {}
+        }
+    }
+
+    fn add_send_queues(&self, gathered: &mut Gathered) {
+        let learners = gathered.replica.ensemble.iter_mut().flat_map(|ensemble| &mut ensemble.learners);
+        for link in learners.filter_map(|learner| learner.link.as_mut()) {
+            if let Some(queue) = self.peers.as_ref().and_then(|peers| peers.send_queue(link.id)) {
+                (link.queued, link.queued_bytes) = (queue.len as u64, queue.pushed_bytes - queue.sent_bytes);
+            }
         }
     }
 

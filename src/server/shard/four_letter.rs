@@ -216,6 +216,7 @@ impl State {
             about: shard.options.about.clone(),
             connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
             handshakes: shard.shared.handshakes.load(Ordering::Relaxed),
+            http_figures: shard.shared.http_figures.get().cloned(),
         }
     }
 
@@ -293,7 +294,6 @@ fn connection_status(
     let session = (connection.session != SessionId::NONE).then(|| ConnectionSession {
         id: connection.session,
         last_op: stats.last_op,
-        established: connection.since,
         timeout_ms: connection.timeout_ms.unsigned_abs(),
         last_cxid: (stats.last_xid >= 0 && stats.answered > 0).then_some(stats.last_xid),
         last_zxid: stats.last_zxid,
@@ -307,6 +307,8 @@ fn connection_status(
     };
     ConnectionStatus {
         peer: connection.peer,
+        accepted: connection.since,
+        is_secure: connection.tls.is_some(),
         reading: !connection.is_paused(),
         writing: connection.is_writing,
         queued: connection

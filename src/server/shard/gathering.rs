@@ -1,15 +1,16 @@
 //! Merges the reports of the replica and all shards into one status, for four-letter commands and the HTTP interfaces.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::admin::figures::{Counter, Figures};
 use crate::admin::keyed::{self, Keyed};
 use crate::admin::status::{
-    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ResponseBytes, SessionStatus, Status,
+    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes,
+    SessionStatus, Status,
 };
 use crate::admin::{self, Word};
 use crate::ids::{SessionId, Zxid};
-use crate::replica::message::{EnsembleReport, Gathered, ReplicaReport, Standing};
+use crate::replica::message::{EnsembleReport, Gathered, LearnerReport, ReplicaReport, Standing};
 use crate::rt::{clock, process};
 use crate::server::options::About;
 use crate::time::{Instant, WallTime};
@@ -43,6 +44,7 @@ pub struct Gathering {
     pub(super) about: Arc<About>,
     pub(super) connections_rejected: u64,
     pub(super) handshakes: u64,
+    pub(super) http_figures: Option<Arc<Mutex<Figures>>>,
 }
 
 /// The state of a server at one moment.
@@ -57,6 +59,8 @@ pub struct Observation {
     pub is_serving: bool,
     /// The replica's report, if the command needs it.
     pub replica: Option<ReplicaReport>,
+    /// Time since startup, milliseconds.
+    pub uptime_ms: u64,
 }
 
 impl Gathering {
@@ -67,14 +71,26 @@ impl Gathering {
         if let Some(gathered) = &gathered {
             self.add(gathered);
         }
+        self.add_http_figures();
+        let uptime_ms = clock::now().since(self.about.started).as_millis() as u64;
         let Self { status, version, standing, is_serving, .. } = self;
         let replica = gathered.map(|gathered| Arc::unwrap_or_clone(gathered).replica);
-        Observation { status, version, standing, is_serving, replica }
+        Observation { status, version, standing, is_serving, replica, uptime_ms }
     }
 
     /// The output of the four-letter command. This may block, like [`Gathering::finish`].
     pub(super) fn into_text(self) -> String {
         admin::answer(self.word, &self.finish().status)
+    }
+
+    fn add_http_figures(&mut self) {
+        let Some(figures) = &self.http_figures else { return };
+        let lock = || figures.lock().unwrap_or_else(PoisonError::into_inner);
+        match self.word {
+            Word::Mntr => self.status.monitor.figures.merge(&lock()),
+            Word::Srst => lock().reset(),
+            _ => {}
+        }
     }
 
     /// Reads the values that come from the file system.
@@ -105,6 +121,8 @@ impl Gathering {
             if let Some(figures) = part.0.downcast_ref::<Figures>() {
                 if word == Word::Mntr {
                     stats.figures.merge(figures);
+                } else {
+                    stats.figures.add(Counter::SlowSyncs, figures.counter(Counter::SlowSyncs).unwrap_or(0));
                 }
                 continue;
             }
@@ -214,5 +232,20 @@ fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: In
         global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
         leader,
         lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),
+        leader_id: ensemble.leader,
+        observers: ensemble.learners.iter().filter_map(observer_status).collect(),
     }
+}
+
+fn observer_status(learner: &LearnerReport) -> Option<ObserverStatus> {
+    let link = learner.link.filter(|_| learner.is_observer && learner.is_synced)?;
+    Some(ObserverStatus {
+        server: learner.server,
+        peer: link.peer,
+        established: link.opened,
+        queued: link.queued,
+        queued_bytes: link.queued_bytes,
+        counts: PacketCounts { received: link.received, sent: link.sent, requests: learner.requests },
+        last_zxid: link.last_sent,
+    })
 }

@@ -45,7 +45,7 @@ use std::future::poll_fn;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -53,6 +53,7 @@ use tokio::sync::oneshot;
 
 use crate::admin::Word;
 use crate::admin::figures::Counter;
+use crate::admin::figures::Figures;
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::pipeline::auth;
 use crate::quorum::Membership;
@@ -134,6 +135,8 @@ pub(super) struct SharedCounts {
     pub(super) client_port: AtomicU16,
     /// The ensemble's configuration, once it has changed. Only changes and four-letter commands take the lock.
     pub(super) configuration: Mutex<Option<Arc<Membership>>>,
+    /// The metrics of the HTTP interfaces, if there are any.
+    pub(super) http_figures: OnceLock<Arc<Mutex<Figures>>>,
 }
 
 impl SharedCounts {

@@ -301,6 +301,24 @@ fn put_record(out: &mut dyn Write, payload: &[u8]) -> io::Result<()> {
 
 /// Streams a snapshot file, buffering 256 KiB and one record. The module `snap_file` describes the format.
 pub fn write_snapshot(out: &mut dyn Write, version: Version, sessions: Vec<(SessionId, i32)>) -> io::Result<()> {
+    write_file(out, version, sessions, false)
+}
+
+/// Like [`write_snapshot`], but the file ends with the last zxid, which Apache's `restore` command requires.
+pub fn write_restorable_snapshot(
+    out: &mut dyn Write,
+    version: Version,
+    sessions: Vec<(SessionId, i32)>,
+) -> io::Result<()> {
+    write_file(out, version, sessions, true)
+}
+
+fn write_file(
+    out: &mut dyn Write,
+    version: Version,
+    sessions: Vec<(SessionId, i32)>,
+    has_last_zxid: bool,
+) -> io::Result<()> {
     let (zxid, digest) = (version.zxid(), version.digest());
     let mut sum = Adler32::new();
     let mut slice = header(snap_file::MAGIC, SNAPSHOT_DATABASE);
@@ -315,19 +333,23 @@ pub fn write_snapshot(out: &mut dyn Write, version: Version, sessions: Vec<(Sess
     while body.fill(&mut slice, SLICE_LEN) {
         put(&mut slice)?;
     }
-    let seal = put(&mut slice)?;
-    slice.put_i64(seal);
-    slice.put_ustring("/");
-    put(&mut slice)?;
+    let mut seal = |slice: &mut Vec<u8>| {
+        let sum = put(slice)?;
+        slice.put_i64(sum);
+        slice.put_ustring("/");
+        put(slice).map(drop)
+    };
+    seal(&mut slice)?;
     // Releases before 3.6 ignore the rest.
     if digest != 0 {
         slice.put_i64(zxid.0);
         slice.put_i32(TxnDigest::VERSION);
         slice.put_i64(digest as i64);
-        let seal = put(&mut slice)?;
-        slice.put_i64(seal);
-        slice.put_ustring("/");
-        put(&mut slice)?;
+        seal(&mut slice)?;
+    }
+    if has_last_zxid {
+        slice.put_i64(zxid.0);
+        seal(&mut slice)?;
     }
     out.flush()
 }

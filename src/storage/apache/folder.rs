@@ -336,7 +336,7 @@ impl Folder<'_> {
 
 /// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
 /// Returns their number.
-fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
+pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =

@@ -52,26 +52,40 @@ pub fn install(
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();
-    let mut core = LogCore::open(disk, options, log, log_ids[0])?;
-    let source = Box::new(ImageSource::new(tree.create_version(), sessions.into_iter().collect()));
+    let source = ImageSource::new(tree.create_version(), sessions.into_iter().collect());
     drop(tree);
-    core.handle(Command::Install { source, log_id: log_ids[1] });
-    work(&mut core, disk, progress, |report| match report {
-        Report::InstallFailed { error, .. } => Err(error),
-        report => Ok(matches!(report, Report::Installed { .. })),
-    })?;
-    core.handle(Command::Close);
-    work(&mut core, disk, progress, |report| Ok(report == Report::Closed))?;
+    install_state(disk, source, log, options, log_ids, progress)??;
     origin::save(disk, &Origin { apache, own })
 }
 
-/// Drives the core until `is_done` returns true for a report.
-fn work(
+/// Replaces the state of `log`, and starts a log with the second id. The inner error means that the old state is
+/// unchanged. After the outer error, the folder has either state.
+pub(super) fn install_state(
+    disk: &mut dyn Disk,
+    source: ImageSource,
+    log: &UnrepairedLog,
+    options: Options,
+    log_ids: [u64; 2],
+    progress: &mut dyn FnMut(),
+) -> Result<Result<(), StorageError>, StorageError> {
+    let mut core = LogCore::open(disk, options, log, log_ids[0])?;
+    core.handle(Command::Install { source: Box::new(source), log_id: log_ids[1] });
+    let installed = work(&mut core, disk, progress, |report| match report {
+        Report::InstallFailed { error, .. } => Some(Err(error)),
+        report => matches!(report, Report::Installed { .. }).then_some(Ok(())),
+    })?;
+    core.handle(Command::Close);
+    work(&mut core, disk, progress, |report| (report == Report::Closed).then_some(()))?;
+    Ok(installed)
+}
+
+/// Drives the core until `outcome` returns a value for a report.
+fn work<T>(
     core: &mut LogCore,
     disk: &mut dyn Disk,
     progress: &mut dyn FnMut(),
-    mut is_done: impl FnMut(Report) -> Result<bool, StorageError>,
-) -> Result<(), StorageError> {
+    mut outcome: impl FnMut(Report) -> Option<T>,
+) -> Result<T, StorageError> {
     let mut done = Vec::new();
     loop {
         progress();
@@ -80,8 +94,8 @@ fn work(
             if let Report::Failed(error) = report {
                 return Err(error);
             }
-            if is_done(report)? {
-                return Ok(());
+            if let Some(outcome) = outcome(report) {
+                return Ok(outcome);
             }
         }
         disk.wait(!again, &mut done)?;

@@ -27,6 +27,7 @@ pub mod folder;
 pub mod import;
 pub mod origin;
 mod read;
+pub mod restore;
 mod snap_file;
 mod txn_log;
 mod write;

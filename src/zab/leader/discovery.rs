@@ -104,9 +104,9 @@ impl Leader {
     /// If the leader's history has no id yet, adopts a member's id. The id can be missing after an Apache server or an
     /// earlier release was leader. A new id would force that member to fetch a full snapshot.
     ///
-    /// The leader does not adopt the id of a history that began empty, because its own data may be older and unrelated.
+    /// The leader does not adopt the id of a history that began empty or with a restore, because its own data may be older and unrelated.
     fn take_name(&mut self, told: HistoryId) {
-        let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN);
+        let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN) && !told.is_restored();
         if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
             (self.options.history, self.options.is_named) = (told, true);
         }

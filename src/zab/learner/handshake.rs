@@ -46,6 +46,11 @@ impl Learner {
         if info.protocol < PROTOCOL_VERSION {
             return Err(Refusal::protocol(format!("the leader speaks protocol {:#x}", info.protocol)));
         }
+        if self.awaits_restore() {
+            let why = "this member and the leader were not restored from the same snapshot: restore the same file on \
+                       every member, or move this member's data away to take the leader's";
+            return Err(Refusal::protocol(why.to_owned()));
+        }
         self.gives_signs = info.takes_signs;
         let epoch = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
@@ -83,6 +88,13 @@ impl Learner {
         )))
     }
 
+    /// Whether only one of this server and its leader has been restored from some snapshot file. The two must not join,
+    /// because that would either undo the restore, or replace the data of a member that the operator has not chosen.
+    pub fn awaits_restore(&self) -> bool {
+        let (own, leaders) = (self.options.history, self.leaders_history);
+        own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
+    }
+
     /// A server without data reports no history id.
     fn told_history(&self) -> HistoryId {
         if self.last_logged > Zxid::ZERO { self.options.history } else { HistoryId::UNKNOWN }
@@ -93,13 +105,14 @@ impl Learner {
     ///
     /// Records of epoch 0 come from a standalone server, and two such servers have different records with the same
     /// zxids. Otherwise the history ids decide. Data from Apache or from earlier releases has no id. Such data is
-    /// suspect if the leader's history began empty under one of our leaders, because all followers of that leader
+    /// suspect if the leader's history began empty or with a restore under one of our leaders, because all followers of that leader
     /// received the id.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
         own.contradicts(leaders)
             || self.has_younger_leader()
+            || leaders.is_restored() && own != leaders && self.last_logged > Zxid::ZERO
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 

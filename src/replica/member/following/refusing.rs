@@ -60,7 +60,9 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
 /// The local data that would be lost to a leader with a different history and an earlier epoch. Such a leader cannot
 /// even send its snapshot.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
+    // A member that waits for a restore must keep voting, and must retry soon.
     let is_younger = zab.epoch() == Epoch(0)
+        && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)
         && cx.core.log_end() > Zxid::ZERO;
     let empty = is_younger.then(|| Tree::new(*cx.core.pipeline().tree().options()))?;

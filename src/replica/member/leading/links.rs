@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::ids::ServerId;
+use crate::ids::{ServerId, Zxid};
 use crate::replica::core::{Core, SyncKind};
 use crate::replica::event::{Action, LinkId};
+use crate::replica::message::LinkReport;
+use crate::time::WallTime;
 use crate::wire::quorum::{PacketReader, QuorumPacket};
 
 /// Maximum bytes buffered before a connection identifies itself with its first packet (about 30 bytes). This bounds the
@@ -19,7 +21,7 @@ pub(super) struct Links {
 }
 
 struct Link {
-    peer: SocketAddr,
+    report: LinkReport,
     reader: PacketReader,
     greeting: Greeting,
     /// Bytes to send at the end of the turn.
@@ -58,9 +60,19 @@ impl Link {
 }
 
 impl Links {
-    pub(super) fn open(&mut self, link: LinkId, peer: SocketAddr, packet_bytes_max: usize) {
+    pub(super) fn open(&mut self, link: LinkId, peer: SocketAddr, opened: WallTime, packet_bytes_max: usize) {
         let reader = PacketReader::new(packet_bytes_max);
-        self.links.insert(link, Link { peer, reader, greeting: Greeting::Awaited, out: Vec::new(), syncing: None });
+        let report = LinkReport {
+            id: link,
+            peer,
+            opened,
+            received: 0,
+            sent: 0,
+            last_sent: Zxid::ZERO,
+            queued: 0,
+            queued_bytes: 0,
+        };
+        self.links.insert(link, Link { report, reader, greeting: Greeting::Awaited, out: Vec::new(), syncing: None });
     }
 
     /// Forgets a closed connection. Returns whether it was open.
@@ -71,7 +83,11 @@ impl Links {
 
     /// Where a learner's connection comes from.
     pub(super) fn peer(&self, link: LinkId) -> Option<SocketAddr> {
-        self.links.get(&link).map(|link| link.peer)
+        self.links.get(&link).map(|link| link.report.peer)
+    }
+
+    pub(super) fn report(&self, link: LinkId) -> Option<LinkReport> {
+        self.links.get(&link).map(|link| link.report)
     }
 
     pub(super) fn receive(&mut self, link: LinkId, bytes: &[u8]) {
@@ -90,7 +106,9 @@ impl Links {
             Greeting::Awaited => true,
             Greeting::Delivered => false,
         };
-        match entry.reader.next_packet() {
+        let next = entry.reader.next_packet();
+        entry.report.received += u64::from(matches!(next, Ok(Some(_))));
+        match next {
             Ok(Some(packet)) if is_first => {
                 entry.greeting = Greeting::Delivered;
                 Some(Incoming::Greeting(packet))
@@ -99,7 +117,7 @@ impl Links {
             Ok(None) if is_first && entry.reader.unread_len() > GREETING_BYTES_MAX => {
                 tracing::warn!(
                     target: "ensemble",
-                    ?link, peer = %entry.peer, "first packet on the quorum port is too large, closing connection"
+                    ?link, peer = %entry.report.peer, "first packet on the quorum port is too large, closing connection"
                 );
                 Some(Incoming::Invalid)
             }
@@ -107,7 +125,7 @@ impl Links {
             Err(error) => {
                 tracing::warn!(
                     target: "ensemble",
-                    ?link, peer = %entry.peer, %error, "malformed packet from learner, closing connection"
+                    ?link, peer = %entry.report.peer, %error, "malformed packet from learner, closing connection"
                 );
                 Some(Incoming::Invalid)
             }
@@ -138,6 +156,8 @@ impl Links {
     pub(super) fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
         if let Some(entry) = self.links.get_mut(&link) {
             packet.encode(&mut entry.out);
+            entry.report.sent += 1;
+            entry.report.last_sent = entry.report.last_sent.max(packet.zxid);
         }
     }
 

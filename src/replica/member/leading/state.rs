@@ -209,6 +209,8 @@ impl Leading {
             is_observer: learner.observer,
             is_synced: learner.synced,
             acked: learner.acked,
+            requests: learner.requests,
+            link: self.links.report(learner.link),
             // A learner with no ACK in this epoch may lack all of the epoch's proposals.
             lag: if learner.acked.epoch() == last.epoch() {
                 u64::from(last.counter().saturating_sub(learner.acked.counter()))
@@ -273,7 +275,7 @@ impl Leading {
     pub(crate) fn handle_link_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
         match event {
             Event::LinkOpened(link, peer) => {
-                self.links.open(link, peer, cx.options.packet_bytes_max);
+                self.links.open(link, peer, cx.core.now().wall, cx.options.packet_bytes_max);
                 self.zab.link_opened(cx.now(), link);
             }
             Event::LinkBytes(link, bytes) => {

@@ -1,0 +1,126 @@
+//! The commands of Apache's AdminServer (`Commands`): their names, and the envelope of their responses.
+
+use super::four_letter::Word;
+use super::json::{Fields, Json, fields};
+
+/// The error of a server that is starting, stopping or without a leader.
+pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+
+macro_rules! commands {
+    ($($command:ident = $name:literal $(| $alias:literal)*, $word:ident;)*) => {
+        /// An admin command.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Command {
+            $(#[doc = concat!("`", $name, "`.")] $command,)*
+        }
+
+        impl Command {
+            /// All commands, sorted by name.
+            pub const ALL: &[Self] = &[$(Self::$command),*];
+
+            /// Looks up a primary name or an alias. Case matters.
+            pub fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $($name $(| $alias)* => Some(Self::$command),)*
+                    _ => None,
+                }
+            }
+
+            /// The primary name.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$command => $name,)*
+                }
+            }
+
+            /// The four-letter command that collects the same status and has the same side effect.
+            pub const fn word(self) -> Word {
+                match self {
+                    $(Self::$command => Word::$word,)*
+                }
+            }
+        }
+    };
+}
+
+commands! {
+    Configuration = "configuration" | "conf" | "config", Ruok;
+    ConnectionStatReset = "connection_stat_reset" | "crst", Crst;
+    Connections = "connections" | "cons", Cons;
+    Dirs = "dirs", Dirs;
+    Dump = "dump", Dump;
+    Environment = "environment" | "env" | "envi", Envi;
+    GetTraceMask = "get_trace_mask" | "gtmk", Gtmk;
+    Hash = "hash", Hash;
+    InitialConfiguration = "initial_configuration" | "icfg", Conf;
+    IsReadOnly = "is_read_only" | "isro", Isro;
+    LastSnapshot = "last_snapshot" | "lsnp", Dirs;
+    Leader = "leader" | "lead", Srvr;
+    Monitor = "monitor" | "mntr", Mntr;
+    ObserverConnectionStatReset = "observer_connection_stat_reset" | "orst", Srvr;
+    Observers = "observers" | "obsr", Srvr;
+    Restore = "restore" | "rest", Isro;
+    Ruok = "ruok", Ruok;
+    ServerStats = "server_stats" | "srvr", Srvr;
+    SetTraceMask = "set_trace_mask" | "stmk", Stmk;
+    Snapshot = "snapshot" | "snap", Dump;
+    StatReset = "stat_reset" | "srst", Srst;
+    Stats = "stats" | "stat", Stat;
+    SystemProperties = "system_properties" | "sysp", Conf;
+    VotingView = "voting_view", Conf;
+    WatchSummary = "watch_summary" | "wchs", Wchs;
+    Watches = "watches" | "wchc", Wchc;
+    WatchesByPath = "watches_by_path" | "wchp", Wchp;
+    ZabState = "zabstate", Srvr;
+}
+
+impl Command {
+    /// Whether the command fails with [`NOT_SERVING`] on a member without a leader. Unlike Apache, `restore` works
+    /// there: the last members of an ensemble have no leader while they wait for their restore.
+    pub const fn needs_serving(self) -> bool {
+        !matches!(
+            self,
+            Self::Environment
+                | Self::GetTraceMask
+                | Self::Restore
+                | Self::SetTraceMask
+                | Self::SystemProperties
+                | Self::ZabState
+        )
+    }
+
+    /// Whether the command has an effect besides its response.
+    pub const fn has_effect(self) -> bool {
+        matches!(
+            self,
+            Self::ConnectionStatReset
+                | Self::ObserverConnectionStatReset
+                | Self::Restore
+                | Self::SetTraceMask
+                | Self::Snapshot
+                | Self::StatReset
+        )
+    }
+
+    /// The body of a successful response.
+    pub fn success(self, mut own: Fields) -> String {
+        own.extend(fields!["command" => self.name(), "error" => Json::Null]);
+        Json::Object(own).to_string()
+    }
+
+    /// The body of a response with the command's own error.
+    pub fn failure(self, error: &str) -> String {
+        Json::Object(fields!["error" => error, "command" => self.name()]).to_string()
+    }
+}
+
+/// The body of a response to a command that did not run. `name` is the name or alias in the request.
+pub fn refusal(name: &str, error: &str) -> String {
+    Json::Object(fields!["command" => name, "error" => error]).to_string()
+}
+
+/// The HTML list of all commands. `path` must not need escaping.
+pub fn index(path: &str) -> String {
+    let link = |command: &Command| format!("<a href=\"{path}/{0}\">{0}</a>\n<br/>\n", command.name());
+    Command::ALL.iter().map(link).collect()
+}

@@ -1,0 +1,88 @@
+//! Stops the running server, either for good after a signal, or for the admin command `restore`.
+//!
+//! A restore stages its file on an HTTP worker thread, and then stops the server. The main thread installs the file and
+//! starts a new server in the same process. The HTTP thread keeps running, and responds at the end.
+
+use std::io::Read;
+use std::sync::mpsc::{self, Sender};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::http::Restorer;
+use crate::ids::Zxid;
+use crate::server::node::Server;
+use crate::server::restore::{self, Staging};
+use crate::tree::Version;
+
+/// The zxid of the restored data, or a message for the operator.
+pub(super) type RestoreResult = Result<Zxid, String>;
+
+/// The link between the main thread, the signal thread and a restore.
+pub(super) struct Supervisor {
+    staging: Staging,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Stops the newest server.
+    stop: Option<Box<dyn Fn() + Send>>,
+    is_shutting_down: bool,
+    /// Set from the staging of a file until the server has stopped.
+    restore: Option<Sender<RestoreResult>>,
+}
+
+impl State {
+    fn stop_server(&mut self) {
+        if let Some(stop) = self.stop.take() {
+            stop();
+        }
+    }
+}
+
+impl Supervisor {
+    pub(super) fn new(staging: Staging) -> Self {
+        Self { staging, state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers a server that has started. Stops it if a signal has arrived during its start.
+    pub(super) fn supervise(&self, server: &Server) {
+        let mut state = self.state();
+        state.stop = Some(Box::new(server.stopper()));
+        if state.is_shutting_down {
+            state.stop_server();
+        }
+    }
+
+    /// Starts a clean shutdown.
+    pub(super) fn shut_down(&self) {
+        let mut state = self.state();
+        state.is_shutting_down = true;
+        state.stop_server();
+    }
+
+    /// Call this when the server has stopped. Returns the restore that waits for a new server, unless the process is
+    /// shutting down.
+    pub(super) fn take_restore(&self) -> Option<Sender<RestoreResult>> {
+        let mut state = self.state();
+        state.restore.take().filter(|_| !state.is_shutting_down)
+    }
+}
+
+impl Restorer for Supervisor {
+    fn restore(&self, current: Version, body: &mut dyn Read) -> RestoreResult {
+        restore::stage(&self.staging, current, body)
+            .map_err(|error| format!("Restore failed, the data is unchanged: {error}"))?;
+        tracing::warn!(target: "server", "stopping the server to replace its data with the received snapshot");
+        let (reply, result) = mpsc::channel();
+        let mut state = self.state();
+        state.restore = Some(reply);
+        state.stop_server();
+        drop(state);
+        let stopped = "The server has stopped, see its log; its next start completes the restore";
+        result.recv().unwrap_or_else(|_| Err(stopped.to_owned()))
+    }
+}

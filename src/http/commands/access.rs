@@ -1,0 +1,63 @@
+//! Decides who may run the commands that have an effect.
+
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, HOST, ORIGIN, REFERER};
+
+use super::reply::{self, Refusal, check_serving};
+use crate::admin::Word;
+use crate::admin::command::Command;
+use crate::http::context::Context;
+use crate::http::exchange::Peer;
+use crate::pipeline::{acl, auth};
+use crate::server::Observation;
+use crate::wire::acl::Id;
+
+/// Whether a browser sends this request for a page of another site. Other clients send none of these headers.
+pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
+    if let Some(site) = headers.get("sec-fetch-site") {
+        return site != "same-origin" && site != "none";
+    }
+    // Browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses.
+    let Some(page) = headers.get(ORIGIN).or_else(|| headers.get(REFERER)) else { return false };
+    let host = page.as_bytes().split(|&byte| byte == b'/').nth(2);
+    host.is_none() || host != headers.get(HOST).map(|own| own.as_bytes())
+}
+
+/// Checks that the client may read or replace the whole tree, regardless of the ACLs in it.
+///
+/// Apache also accepts the permissions of `world:anyone`. With the default ACL of `/`, any password passes there.
+pub(super) async fn authorize(
+    context: &Context,
+    peer: &Peer,
+    command: Command,
+    headers: &HeaderMap,
+) -> reply::Result<()> {
+    let options = context.options.commands.auth.clone();
+    let identities = identities(headers, peer, &options);
+    let check = move |observation: Observation| {
+        check_serving(command, &observation)?;
+        let (identities, tree) = (identities?, &observation.version);
+        let root = tree.znode("/").map(|root| tree.acl(root.acl_id()));
+        let is_allowed = root.is_some_and(|root| acl::grants_all_by_name(root, &identities, &options));
+        if is_allowed { Ok(()) } else { Err(Refusal::NotAuthorized) }
+    };
+    let result = context.observe(Word::Isro, check).await?;
+    if result == Err(Refusal::NotAuthorized) {
+        tracing::warn!(target: "http", peer = %peer.address, command = command.name(), "admin command not authorized");
+    }
+    result
+}
+
+/// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.
+fn identities(headers: &HeaderMap, peer: &Peer, options: &auth::Options) -> reply::Result<Vec<Id<'static>>> {
+    let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoCredentials)?;
+    let words: Vec<_> = header.as_bytes().split(|&byte| byte == b' ').collect();
+    let address = peer.address.ip();
+    let identities = match words[..] {
+        [b"digest", credentials] => auth::authenticate("digest", credentials, address, options).ok(),
+        [b"ip"] | [b"ip", _] => Some(vec![auth::ip_identity(address)]),
+        [b"x509"] | [b"x509", _] => peer.certificate_subject.as_ref().map(|name| auth::x509_identities(name, options)),
+        _ => None,
+    };
+    identities.ok_or(Refusal::NotAuthenticated)
+}

@@ -1,0 +1,71 @@
+//! Apache's admin commands at `admin.commandURL` (`JettyAdminServer.CommandServlet`).
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `queries` | the commands that report the status or reset statistics |
+//! | `observers` | the statistics of observers since their last reset |
+//! | `access` | rejects cross-site requests, and authorizes `snapshot` and `restore` |
+//! | `rate_limit` | the interval between two snapshots or restores |
+//! | `snapshot`, `restore` | send and replace the whole tree |
+//! | `reply` | the HTTP responses |
+//! | `state` | what the commands remember between requests |
+
+mod access;
+mod observers;
+mod queries;
+mod rate_limit;
+mod reply;
+mod restore;
+mod snapshot;
+pub(super) mod state;
+
+use std::sync::Arc;
+
+use hyper::header::ALLOW;
+use hyper::{Method, StatusCode};
+
+use super::context::Context;
+use super::exchange::{Body, Peer, Request, Response, WithHeader, empty, method_not_allowed};
+use crate::admin::command::{self, Command};
+
+/// Jetty's list. It names TRACE although that method is forbidden.
+const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";
+
+/// The command name in `path`, which is empty for the index. Returns `None` if the path is not below `base`.
+pub(super) fn name_in<'a>(path: &'a str, base: &str) -> Option<&'a str> {
+    let rest = path.strip_prefix(base)?;
+    rest.strip_prefix('/').or_else(|| rest.is_empty().then_some(rest))
+}
+
+/// Handles a request for the command `name`.
+pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, request: Request) -> Response {
+    match *request.method() {
+        Method::GET | Method::HEAD | Method::POST => {}
+        Method::OPTIONS => return empty(StatusCode::OK).with_header(ALLOW, METHODS),
+        _ => return method_not_allowed(METHODS),
+    }
+    if name.is_empty() {
+        let index = command::index(&context.options.command_path);
+        return Response::new(Body::Whole(index.into()));
+    }
+    let Some(command) = Command::parse(name) else {
+        return reply::refusal(StatusCode::OK, name, &format!("Unknown command: {name}"));
+    };
+    if command.has_effect() && access::is_cross_site(request.headers()) {
+        return reply::refusal(StatusCode::FORBIDDEN, name, "Cross-site requests cannot run this command");
+    }
+    run(context, peer, command, request).await.unwrap_or_else(|refusal| refusal.response(name))
+}
+
+async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
+    if matches!(command, Command::Snapshot | Command::Restore) {
+        access::authorize(context, peer, command, request.headers()).await?;
+    }
+    match (command, request.method() == Method::POST) {
+        (Command::Restore, true) => restore::run(context, peer, request).await,
+        (Command::Restore, false) => Ok(method_not_allowed("POST")),
+        (_, true) => Ok(method_not_allowed("GET, HEAD")),
+        (Command::Snapshot, false) => snapshot::run(context, peer, request).await,
+        (_, false) => queries::run(context, command, request).await,
+    }
+}

@@ -1,0 +1,34 @@
+//! Resets the packet counts of observers. The leader's counts only grow, so a reset records their current values.
+
+use std::sync::{Mutex, PoisonError};
+
+use crate::admin::Status;
+use crate::admin::status::ObserverStatus;
+
+/// The observers at the time of the last reset.
+#[derive(Default)]
+pub(super) struct Baseline(Mutex<Vec<ObserverStatus>>);
+
+impl Baseline {
+    pub(super) fn reset(&self, status: &Status) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = observers(status);
+    }
+
+    /// The observers with their counts since the last reset. A new connection counts from zero.
+    pub(super) fn since_reset(&self, status: &Status) -> Vec<ObserverStatus> {
+        let baseline = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut observers = observers(status);
+        for now in &mut observers {
+            if let Some(then) =
+                baseline.iter().find(|then| (then.peer, then.established) == (now.peer, now.established))
+            {
+                now.counts = now.counts.since(then.counts);
+            }
+        }
+        observers
+    }
+}
+
+fn observers(status: &Status) -> Vec<ObserverStatus> {
+    status.ensemble.as_ref().map(|ensemble| ensemble.observers.clone()).unwrap_or_default()
+}

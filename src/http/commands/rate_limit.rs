@@ -1,0 +1,71 @@
+//! Admits one run of a command at a time, and at most one per `admin.rateLimiterIntervalInMS`.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use hyper::StatusCode;
+use hyper::header::RETRY_AFTER;
+
+use super::reply;
+use crate::admin::command::Command;
+use crate::http::exchange::Response;
+use crate::time::Instant;
+
+/// The start of the last run, and a count that its [`Permit`] shares.
+#[derive(Default)]
+pub(super) struct RateLimit(Mutex<Option<(Instant, Arc<()>)>>);
+
+/// No other run starts while this exists.
+pub(super) struct Permit {
+    _running: Arc<()>,
+}
+
+/// A run was not admitted.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct TooSoon {
+    retry_after_seconds: u64,
+}
+
+impl RateLimit {
+    pub(super) fn admit(&self, now: Instant, interval: Duration) -> Result<Permit, TooSoon> {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((begun, running)) = &*last {
+            let left = interval.saturating_sub(now.since(*begun));
+            if !left.is_zero() || Arc::strong_count(running) > 1 {
+                return Err(TooSoon { retry_after_seconds: left.as_secs() + 1 });
+            }
+        }
+        let (_, running) = last.insert((now, Arc::default()));
+        Ok(Permit { _running: running.clone() })
+    }
+}
+
+impl TooSoon {
+    pub(super) fn response(self, command: Command) -> Response {
+        let Self { retry_after_seconds } = self;
+        let error = format!(
+            "Only one {} runs at a time and per admin.rateLimiterIntervalInMS; try again in {retry_after_seconds} s",
+            command.name()
+        );
+        let mut response = reply::refusal(StatusCode::TOO_MANY_REQUESTS, command.name(), &error);
+        response.headers_mut().insert(RETRY_AFTER, retry_after_seconds.into());
+        response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_waits_for_the_interval_and_for_the_previous_run() {
+        let limit = RateLimit::default();
+        let admit = |ms| limit.admit(Instant(0) + Duration::from_millis(ms), Duration::from_secs(10));
+        drop(admit(0).unwrap());
+        assert_eq!(admit(2500).err(), Some(TooSoon { retry_after_seconds: 8 }));
+        let running = admit(10_000).unwrap();
+        assert_eq!(admit(60_000).err(), Some(TooSoon { retry_after_seconds: 1 }));
+        drop(running);
+        assert!(admit(60_000).is_ok());
+    }
+}

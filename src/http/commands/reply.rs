@@ -1,0 +1,60 @@
+//! The HTTP responses of the admin commands.
+
+use hyper::StatusCode;
+
+use crate::admin::command::{self, Command, NOT_SERVING};
+use crate::http::exchange::{JSON, Response, whole};
+use crate::replica::message::Standing;
+use crate::server::Observation;
+use crate::server::inspector::Unavailable;
+
+pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
+
+/// Why a command did not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    NotServing,
+    /// The server does not report its status in time.
+    Unresponsive,
+    NoCredentials,
+    NotAuthenticated,
+    NotAuthorized,
+}
+
+impl Refusal {
+    /// `name` is the name or alias in the request.
+    pub(super) fn response(self, name: &str) -> Response {
+        let (status, error) = match self {
+            Self::NotServing => (StatusCode::OK, NOT_SERVING),
+            Self::Unresponsive => (StatusCode::SERVICE_UNAVAILABLE, "The server is overloaded or stuck"),
+            Self::NoCredentials => (StatusCode::UNAUTHORIZED, "Auth info is missing for the command"),
+            Self::NotAuthenticated => (StatusCode::UNAUTHORIZED, "Not authenticated"),
+            Self::NotAuthorized => (
+                StatusCode::FORBIDDEN,
+                "Not authorized: log in as the super user (DigestAuthenticationProvider.superDigest), or give this \
+                 identity its own entry with all permissions in the ACL of /, as in `setAcl / digest:USER:HASH:cdrwa`. \
+                 Neither world:anyone nor skipACL grants access",
+            ),
+        };
+        refusal(status, name, error)
+    }
+}
+
+impl From<Unavailable> for Refusal {
+    fn from(reason: Unavailable) -> Self {
+        if reason == Unavailable::Unresponsive { Self::Unresponsive } else { Self::NotServing }
+    }
+}
+
+/// Fails if the command needs a leader and the member has none. As in Apache, `leaderServes` does not matter.
+pub(super) fn check_serving(command: Command, observation: &Observation) -> Result<()> {
+    if command.needs_serving() && observation.standing == Standing::Looking { Err(Refusal::NotServing) } else { Ok(()) }
+}
+
+pub(super) fn ok(body: String) -> Response {
+    whole(StatusCode::OK, JSON, body)
+}
+
+pub(super) fn refusal(status: StatusCode, name: &str, error: &str) -> Response {
+    whole(status, JSON, command::refusal(name, error))
+}

@@ -1,0 +1,127 @@
+//! `snapshot`: sends the tree as one of Apache's snapshot files, or saves that file on the server.
+//!
+//! A worker thread encodes one version of the tree while the client reads it, so only a few slices are in memory.
+
+use std::io::{self, Write};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{self, Poll};
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::StatusCode;
+use hyper::body::{Frame, SizeHint};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::rate_limit::Permit;
+use super::reply::{self, check_serving};
+use crate::admin::command::Command;
+use crate::admin::figures::Counter;
+use crate::admin::json::Fields;
+use crate::http::context::Context;
+use crate::http::exchange::{Body, Peer, Request, Response, WithHeader, parameter};
+use crate::rt::clock;
+use crate::server::backup::Backup;
+
+const COMMAND: Command = Command::Snapshot;
+
+/// Slices of about 256 KiB that may wait for the client.
+const SLICES_MAX: usize = 4;
+
+pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -> reply::Result {
+    let options = &context.options.commands;
+    if !options.is_snapshot_enabled {
+        let error = "The command is disabled by admin.snapshot.enabled=false";
+        return Ok(reply::refusal(StatusCode::SERVICE_UNAVAILABLE, COMMAND.name(), error));
+    }
+    let permit = match context.commands.snapshots.admit(clock::now(), options.interval) {
+        Ok(permit) => permit,
+        Err(too_soon) => {
+            context.count(Counter::SnapshotsRateLimited);
+            return Ok(too_soon.response(COMMAND));
+        }
+    };
+    let is_streaming = parameter(&request, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
+    let capture = |observation| check_serving(COMMAND, &observation).map(|()| Backup::new(observation));
+    let backup = context.observe(COMMAND.word(), capture).await??;
+    let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
+    let prepare = move || -> io::Result<_> {
+        if is_streaming {
+            // The size is in a header, so the tree is encoded twice.
+            backup.size().map(|size| (size, Some((backup, permit))))
+        } else {
+            backup.save(&folder).map(|size| (size, None))
+        }
+    };
+    let (size, unsent) = match spawn_blocking(prepare).await.unwrap_or_else(|error| Err(error.into())) {
+        Ok(prepared) => prepared,
+        Err(error) => return Ok(failed(context, &error)),
+    };
+    tracing::info!(target: "server", peer = %peer.address, %zxid, size, is_streaming, "took snapshot for admin command");
+    let mut response = match unsent {
+        Some((backup, permit)) => stream(backup, size, permit),
+        None => reply::ok(COMMAND.success(Fields::new())),
+    };
+    let headers = response.headers_mut();
+    headers.insert("last_zxid", HeaderValue::try_from(zxid.to_string()).expect("a zxid is printed in ASCII"));
+    headers.insert("snapshot_size", size.into());
+    Ok(response)
+}
+
+fn failed(context: &Context, error: &io::Error) -> Response {
+    context.count(Counter::SnapshotErrors);
+    let folder = context.options.commands.backup_folder.display();
+    tracing::error!(target: "http", %folder, %error, "cannot save snapshot for admin command");
+    let error = format!("Cannot save the snapshot in {folder}: {error}");
+    reply::refusal(StatusCode::INTERNAL_SERVER_ERROR, COMMAND.name(), &error)
+}
+
+fn stream(backup: Backup, size: u64, permit: Permit) -> Response {
+    let (sender, slices) = mpsc::channel(SLICES_MAX);
+    // The write fails only if the connection is closed. The idle timeout closes it if the client stops reading.
+    spawn_blocking(move || backup.write(&mut Upstream(sender)).is_ok());
+    let body = Download { slices, left: size, _permit: permit };
+    Response::new(Body::Stream(body.boxed_unsync())).with_header(CONTENT_TYPE, "application/octet-stream")
+}
+
+/// The worker's end of a [`Download`].
+struct Upstream(mpsc::Sender<Bytes>);
+
+impl Write for Upstream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(Bytes::copy_from_slice(bytes)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A response body of known length, which lets the client detect a truncated file.
+struct Download {
+    slices: mpsc::Receiver<Bytes>,
+    left: u64,
+    _permit: Permit,
+}
+
+impl hyper::body::Body for Download {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let slice = task::ready!(self.slices.poll_recv(cx));
+        self.left = self.left.saturating_sub(slice.as_ref().map_or(0, Bytes::len) as u64);
+        Poll::Ready(slice.map(|slice| Ok(Frame::data(slice))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.left == 0
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.left)
+    }
+}

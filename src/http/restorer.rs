@@ -1,0 +1,16 @@
+//! The interface through which the `restore` command replaces the server's data.
+
+use std::io::Read;
+
+use crate::ids::Zxid;
+use crate::tree::Version;
+
+/// The owner of the running server. Only the owner can stop the server and start it again.
+pub trait Restorer: Send + Sync {
+    /// Replaces the data with the Apache snapshot file in `body`, and returns its zxid. `current` is the tree that is
+    /// replaced. Blocks until the new data is durable and the server has started again. Calls must not overlap.
+    ///
+    /// # Errors
+    /// A message for the operator.
+    fn restore(&self, current: Version, body: &mut dyn Read) -> Result<Zxid, String>;
+}

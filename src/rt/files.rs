@@ -1,0 +1,68 @@
+//! Blocking access to files outside the log thread's folder. Never call it on an executor.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use crate::time::WallTime;
+
+/// A file that others see only once it is complete. Only its owner can read it. Dropping it removes it.
+pub struct NewFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl NewFile {
+    /// Creates the file under the temporary name `path`, and its folder. Replaces a file that a crash has left there.
+    pub fn create(path: PathBuf) -> io::Result<Self> {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        // An existing file may belong to another user, or be a symbolic link.
+        let _ = fs::remove_file(&path);
+        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+        Ok(Self { path, file })
+    }
+
+    /// The open file.
+    pub const fn file(&mut self) -> &mut File {
+        &mut self.file
+    }
+
+    /// Makes the file durable under its final name, in the same folder.
+    pub fn commit(self, name: &str) -> io::Result<()> {
+        let target = self.path.with_file_name(name);
+        self.file.sync_all()?;
+        fs::rename(&self.path, &target)?;
+        sync_parent(&target).inspect_err(|_| drop(fs::remove_file(&target)))
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        // After a commit, the temporary name no longer exists.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// Removes a file durably.
+pub fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)?;
+    sync_parent(path)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
+/// The names in a folder, with their modification times in whole seconds.
+pub fn list(folder: &Path) -> io::Result<Vec<(String, WallTime)>> {
+    let describe = |entry: fs::DirEntry| {
+        Some((entry.file_name().into_string().ok()?, WallTime(entry.metadata().ok()?.mtime().saturating_mul(1000))))
+    };
+    Ok(fs::read_dir(folder)?.flatten().filter_map(describe).collect())
+}
+
+/// Opens a file for reading.
+pub fn open(path: &Path) -> io::Result<File> {
+    File::open(path)
+}

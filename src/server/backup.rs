@@ -1,0 +1,84 @@
+//! The state of a running server as one of Apache's snapshot files, for the admin command `snapshot`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Seek, Write};
+use std::path::Path;
+
+use super::shard::Observation;
+use crate::ids::{SessionId, Zxid};
+use crate::rt::files::{self, NewFile};
+use crate::storage::apache::export::write_restorable_snapshot;
+use crate::time::WallTime;
+use crate::tree::Version;
+
+const PREFIX: &str = "snapshot.";
+
+/// One committed version of the tree and its sessions. It retains that version's memory while writes continue.
+pub struct Backup {
+    version: Version,
+    sessions: Vec<(SessionId, i32)>,
+}
+
+impl Backup {
+    /// `observation` must be that of `dump`, which lists the sessions.
+    pub fn new(observation: Observation) -> Self {
+        let Observation { version, replica, status, .. } = observation;
+        // The replica's list can be a few transactions ahead. An ephemeral znode without its session would never expire.
+        let timeout_ms = status.about.conf.timeout_min_ms.cast_signed();
+        let mut sessions: BTreeMap<_, _> = version.ephemeral_sessions().map(|session| (session, timeout_ms)).collect();
+        sessions.extend(replica.iter().flat_map(|report| &report.sessions).map(|one| (one.session, one.timeout_ms)));
+        Self { version, sessions: sessions.into_iter().collect() }
+    }
+
+    /// The last transaction in the file.
+    pub fn zxid(&self) -> Zxid {
+        self.version.zxid()
+    }
+
+    /// Encodes the file. Every call writes the same bytes.
+    pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        write_restorable_snapshot(out, self.version.clone(), self.sessions.clone())
+    }
+
+    /// The size of the file in bytes. This encodes the whole tree.
+    pub fn size(&self) -> io::Result<u64> {
+        let mut counter = ByteCounter(0);
+        self.write(&mut counter).map(|()| counter.0)
+    }
+
+    /// Saves the file durably in `folder`, and returns its size. Removes the files of earlier calls.
+    pub fn save(&self, folder: &Path) -> io::Result<u64> {
+        let name = format!("{PREFIX}{:x}", self.zxid().0);
+        let mut new = NewFile::create(folder.join("incomplete"))?;
+        self.write(new.file())?;
+        let size = new.file().stream_position()?;
+        new.commit(&name)?;
+        for (older, _) in files::list(folder)?.iter().filter(|(other, _)| *other != name && zxid_of(other).is_some()) {
+            files::remove(&folder.join(older))?;
+        }
+        Ok(size)
+    }
+}
+
+/// The zxid and the time of the snapshot that was written last in these folders.
+pub fn newest(folders: [&Path; 2]) -> Option<(Zxid, WallTime)> {
+    let files = folders.into_iter().flat_map(files::list).flatten();
+    files.filter_map(|(name, time)| Some((zxid_of(&name)?, time))).max_by_key(|&(zxid, time)| (time, zxid))
+}
+
+fn zxid_of(name: &str) -> Option<Zxid> {
+    i64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok().map(Zxid)
+}
+
+struct ByteCounter(u64);
+
+impl Write for ByteCounter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

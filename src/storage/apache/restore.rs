@@ -1,0 +1,161 @@
+//! Replaces a stopped server's data with one of Apache's snapshot files, for the admin command `restore`.
+//!
+//! The state is installed like a leader's snapshot, so the replaced files are kept in the same way. A member also gets
+//! a history id that depends on the file ([`HistoryId::after_restore`]), and a current epoch of zero. With these it follows
+//! only a leader that was restored from the same file.
+//!
+//! The caller keeps the file and the [`Plan`] until [`install`] has succeeded, and repeats that call after a crash.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use sha2::{Digest, Sha256};
+
+use super::folder::end_lost_sessions;
+use super::import::install_state;
+use super::read::Limits;
+use super::snap_file::{Snapshot, read_snapshot};
+use crate::ids::{Epoch, HistoryId, SessionId, Zxid};
+use crate::storage::UnrepairedLog;
+use crate::storage::core::Options;
+use crate::storage::disk::{Disk, DiskError};
+use crate::storage::epochs::{self, EpochChange, Epochs};
+use crate::storage::error::StorageError;
+use crate::storage::image::ImageSource;
+use crate::storage::recovery::Applied;
+use crate::time::WallTime;
+use crate::tree::{self, Tree, View};
+use crate::wire::error_code::ErrorCode;
+use crate::wire::op::OpCode;
+use crate::wire::session_key::KeyChange;
+use crate::wire::txn::{Txn, TxnHeader};
+
+/// The name of the file in errors.
+const NAME: &str = "the snapshot";
+
+/// The highest epoch that a file may have. Epochs never decrease, so a wrong file must not use them up.
+const EPOCH_MAX: u32 = 1 << 30;
+
+/// The state in a snapshot file.
+pub struct State {
+    tree: Tree,
+    sessions: BTreeMap<SessionId, i32>,
+    /// A hash of the file.
+    hash: u64,
+}
+
+/// The decisions of one restore, which must not change if it is repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The history id for a member.
+    pub history: HistoryId,
+    /// The id of the new log.
+    pub log_id: u64,
+}
+
+/// The result of [`install`].
+#[derive(Debug)]
+pub enum Outcome {
+    /// The folder has the new state, which ends with this zxid.
+    Installed(Zxid),
+    /// The disk is full. The old state is unchanged.
+    NoRoom(DiskError),
+}
+
+impl State {
+    /// Reads and verifies a snapshot file.
+    ///
+    /// # Errors
+    /// If the stream fails, or is not a snapshot that this server can use.
+    pub fn read(file: &mut dyn Read, options: tree::Options) -> Result<Self, StorageError> {
+        let mut file = Hashed { file, hasher: Sha256::new() };
+        let Snapshot { mut tree, sessions, newest: zxid } =
+            read_snapshot(&mut file, NAME, (Zxid::ZERO, Zxid::ZERO), options, Limits::default(), &mut |_| {})?;
+        let unusable = |what: String| StorageError::Foreign { file: NAME.to_owned(), offset: 0, what };
+        if zxid.epoch().0 > EPOCH_MAX {
+            return Err(unusable(format!("its zxid {zxid} leaves too few epochs")));
+        }
+        if tree.view().znode("/zookeeper").is_none() {
+            return Err(unusable("it has no znode /zookeeper".to_owned()));
+        }
+        // The zxid is at the end of the file. A failed transaction sets it and changes nothing else.
+        let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::ERROR };
+        tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
+        // The file may list the members of another ensemble. A member writes its own configuration when it starts.
+        tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
+        // The file may contain sessions with Apache's passwords.
+        tree.change_session_key(KeyChange::Withdraw);
+        let mut applied = Applied::new(tree, sessions);
+        end_lost_sessions(&mut applied).map_err(|error| unusable(error.to_string()))?;
+        let hash = u64::from_be_bytes(*file.hasher.finalize().first_chunk().expect("8 of 32 bytes"));
+        Ok(Self { tree: applied.tree, sessions: applied.sessions, hash })
+    }
+
+    /// Chooses the history id for the member whose folder is `disk`, and whose tree has the [`fingerprint`] `current`.
+    /// All members of an ensemble choose the same id.
+    ///
+    /// # Errors
+    /// If the epoch files cannot be read.
+    pub fn history(&self, disk: &mut dyn Disk, current: u64) -> Result<HistoryId, StorageError> {
+        let Epochs { history, .. } = epochs::read(disk, Zxid::ZERO)?.epochs;
+        Ok(history.after_restore(self.hash, current != fingerprint(self.tree.view())))
+    }
+}
+
+/// A sum that changes when a client writes a persistent znode. It ignores the znodes that the server deletes by itself.
+pub fn fingerprint(view: &View) -> u64 {
+    let znodes = view.iter().filter(|znode| !znode.path().starts_with("/zookeeper/"));
+    let stats = znodes.map(|znode| znode.persisted()).filter(|stat| stat.ephemeral_owner == 0);
+    let hash = |numbers: [i64; 3]| u64::from(crc32fast::hash(numbers.map(i64::to_be_bytes).as_flattened()));
+    stats.map(|stat| hash([stat.czxid.0, stat.mzxid.0, stat.aversion.into()])).fold(0, u64::wrapping_add)
+}
+
+/// Replaces the state of `log`. `epochs` are those of a member. `log_id` is random, and is used if `log` is empty.
+///
+/// # Errors
+/// If the disk fails. The server must not start before a later call has succeeded.
+pub fn install(
+    disk: &mut dyn Disk,
+    state: State,
+    plan: Plan,
+    (log, epochs): (UnrepairedLog, Option<Epochs>),
+    options: Options,
+    log_id: u64,
+) -> Result<Outcome, StorageError> {
+    let State { mut tree, sessions, .. } = state;
+    let zxid = tree.view().zxid();
+    if let Some(epochs) = epochs {
+        // Recovery rejects a log with a later epoch than the accepted one. Earlier promises stay valid.
+        let accepted = epochs.accepted.max(epochs.current).max(zxid.epoch());
+        epochs::save(disk, EpochChange { accepted: Some(accepted), history: None, ..epochs.into() })?;
+    }
+    if log.tail.log_id != Some(plan.log_id) {
+        let source = ImageSource::new(tree.create_version(), sessions.into_iter().collect()).over_another_history(true);
+        drop(tree);
+        let log = UnrepairedLog { unsaved_epochs: None, ..log };
+        match install_state(disk, source, &log, options, [log_id, plan.log_id], &mut || {})? {
+            Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Outcome::NoRoom(error)),
+            installed => installed?,
+        }
+    }
+    if epochs.is_some() {
+        // Unlike `epochs::save`, this fails if the disk is full. The new state must never appear under the old id.
+        epochs::save_history(disk, plan.history)?;
+        epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
+    }
+    Ok(Outcome::Installed(zxid))
+}
+
+/// A stream with a running hash.
+struct Hashed<'a> {
+    file: &'a mut dyn Read,
+    hasher: Sha256,
+}
+
+impl Read for Hashed<'_> {
+    fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
+        let len = self.file.read(out)?;
+        self.hasher.update(&out[..len]);
+        Ok(len)
+    }
+}

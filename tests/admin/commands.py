@@ -1,0 +1,240 @@
+"""Compares every admin command and alias with Apache's in every role, and tests `snapshot` and `restore`.
+
+    tests/py admin.commands [CASE...]
+
+Responses must agree in status, content type, layout, keys, their order, value types and string formats. Values must be
+equal unless VARYING lists their key. `explain` has all accepted differences.
+"""
+
+import json
+import re
+import sys
+import time
+import traceback
+
+from tests.admin import backup
+from tests.admin.oracle import HAS_BACKUP_COMMANDS, RELEASE, add_admin_ports, command, standalone, wait, wait_for_admin
+from tests.admin.web import fetch
+from tests.lib.client import Client
+from tests.lib.ensemble import Ensemble
+from tests.lib.frames import Op, path_watch
+from tests.lib.servers import four_letters
+
+# The resets come last, so that the other commands have something to report.
+NAMES = """configuration conf config connections cons dirs dump environment env envi get_trace_mask gtmk hash
+    initial_configuration icfg is_read_only isro last_snapshot lsnp leader lead monitor mntr observers obsr restore rest ruok
+    server_stats srvr set_trace_mask stmk snapshot snap stats stat system_properties sysp voting_view watch_summary wchs
+    watches wchc watches_by_path wchp zabstate connection_stat_reset crst observer_connection_stat_reset orst stat_reset srst
+    """.split()
+ODD_REQUESTS = ["nosuch", "RUOK", "ruok/", "ruok?unknown=1", "stmk?traceMask=abc", "stmk?traceMask=",
+                "stmk?traceMask=-7&traceMask=8", "gtmk", "stmk?traceMask=306"]
+BACKUP_NAMES = {"snapshot", "snap", "restore", "rest"}
+NOT_SERVING = "This ZooKeeper instance is not currently serving requests"
+KEYS = {"tickTime": 500, "maxSessionTimeout": 600_000, "syncLimit": 60}
+
+# Numbers that depend on the time, the ports, the disk format or the way of counting. Only their type is compared.
+VARYING = re.compile(r".*(_port|_ports|_size|_latency|_time|packets_\w+|established|timestamp|uptime|digest|interest_ops"
+                     r"|fsync_threshold_exceed_count|queued_packets|num_alive_client_connections|outstanding_requests)")
+# Free text: paths, versions and the properties of the machine.
+FREE_TEXT = re.compile(r"data_dir|data_log_dir|version|zookeeper\.version|(java|host|user)\..*|os\.(arch|version)"
+                       r"|initial_configuration|last_operation")
+# Java prints these objects in hash order, or in the order of reflection.
+UNORDERED = {"server_stats", "client_response_stats", "client_response", "proposal_stats", "quorum_address",
+             "election_address", "path_to_session_ids", "monitor"}
+
+
+class Float(str):
+    """A float as it was printed."""
+
+
+def jackson(value, indent=""):
+    """Jackson's layout. Apache's responses prove this function right."""
+    if isinstance(value, dict) and value:
+        inner = indent + "  "
+        return "{\n" + ",\n".join(f"{inner}{jackson(k)} : {jackson(v, inner)}" for k, v in value.items()) + f"\n{indent}}}"
+    if isinstance(value, list):
+        return "[" + ",".join(" " + jackson(item, indent) for item in value) + " ]"
+    return "{ }" if value == {} else value if isinstance(value, Float) else json.dumps(value, ensure_ascii=False)
+
+
+def parse(response):
+    value = json.loads(response.body, parse_float=Float)
+    assert jackson(value).encode() == response.body, f"not Jackson's layout: {response.body}"
+    return value
+
+
+def shape(value, key, session):
+    """Replaces everything in a value that may differ between two runs."""
+    if isinstance(value, dict):
+        name = lambda k: "SESSION" if k == str(session) else "TIME" if key.startswith("expiry") and k.isdigit() else k
+        pairs = [(name(k), shape(v, k, session)) for k, v in value.items()]
+        return {"object": sorted(pairs, key=lambda pair: pair[0]) if key in UNORDERED else pairs}
+    if isinstance(value, list):
+        return sorted((shape(item, key, session) for item in value), key=repr)
+    if isinstance(value, Float):
+        return "float"
+    if isinstance(value, str):
+        return "text" if FREE_TEXT.fullmatch(key) else re.sub(r"(?<=:)\d+$|^\d+(?=MB$)", "N", value)
+    if type(value) is int:
+        return "SESSION" if value == session else "integer" if VARYING.fullmatch(key) else value
+    return value
+
+
+def explain(apache, ours):
+    """Removes the accepted differences from two parsed responses."""
+    if ours["command"] == "system_properties":
+        # There is no JVM. The settings take the place of its properties.
+        for properties in apache, ours:
+            own = [key for key in properties if key not in ("command", "error")]
+            assert own == sorted(own) and all(isinstance(properties[key], str) for key in own), properties
+            for key in set(own) - {"zookeeper.admin.serverAddress"}:
+                del properties[key]
+    elif ours["command"] == "last_snapshot" and "zxid" in ours:
+        # Apache writes a snapshot at every start, and we do not.
+        for response in apache, ours:
+            assert re.fullmatch("[0-9a-f]+", response["zxid"]), response
+            response["zxid"] = "hex"
+    elif ours["command"] == "monitor" and "version" in ours:
+        # `mntr` has additional metrics, and the metrics test compares the values.
+        for key in ours.keys() - apache.keys():
+            del ours[key]
+        for response in apache, ours:
+            response.update({key: 0 for key, value in response.items() if type(value) is int})
+
+
+def compare(role, apache, ours):
+    """`apache` and `ours` are each a server and the id of its client's session."""
+    differences = []
+    for name in ODD_REQUESTS + NAMES:
+        theirs, mine = command(apache[0], name), command(ours[0], name)
+        if role == "not serving" and name in ("monitor", "mntr") and theirs.status == 500:
+            # Apache throws a NullPointerException.
+            assert (mine.status, parse(mine)) == (200, {"command": name, "error": NOT_SERVING})
+        elif name in BACKUP_NAMES and (not HAS_BACKUP_COMMANDS or role == "not serving" and name.startswith("rest")):
+            # 3.8 lacks these commands. Here, `restore` also works without a leader.
+            is_refused = role == "not serving" and name.startswith("snap")
+            expected = (200, NOT_SERVING) if is_refused else (401, "Auth info is missing for the command")
+            assert (mine.status, parse(mine)) == (expected[0], {"command": name, "error": expected[1]})
+        else:
+            values = parse(theirs), parse(mine)
+            explain(*values)
+            one, other = ((response.status, response.headers["Content-Type"], shape(value, value["command"], session))
+                          for response, value, (_, session) in zip((theirs, mine), values, (apache, ours)))
+            if one != other:
+                only = [[pair for pair in a[2]["object"] if pair not in b[2]["object"]] for a, b in ((one, other), (other, one))]
+                differences.append(f"{role}, {name}:\n  Apache: {one[:2]} {only[0] or one}\n  ours:   {other[:2]} {only[1] or other}")
+    assert not differences, "\n".join(differences)
+
+
+def connect(server, writes=0):
+    """A client with an ephemeral znode and two watches. Its last request is a read."""
+    client = Client(server.host, server.port, timeout_ms=600_000)
+    assert client.create('/é "q" \\b', flags=1)[0] == 0
+    for _ in range(writes):
+        assert client.set("/", b"x")[0] == 0
+    for path in "/", "/zookeeper":
+        assert client.ask(Op.GET_DATA, path_watch(path, True))[1] == 0
+    return client
+
+
+def compare_http(apache, ours):
+    for method, path in [("GET", ""), ("GET", "/"), ("POST", ""), ("HEAD", "/ruok"), ("POST", "/nosuch"), ("OPTIONS", ""),
+                         ("OPTIONS", "/ruok"), ("PUT", "/ruok"), ("DELETE", "/ruok"), ("TRACE", "/ruok"), ("GET", "//ruok")]:
+        if method == "POST" and not HAS_BACKUP_COMMANDS:
+            continue
+        theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
+        body = mine.body if HAS_BACKUP_COMMANDS else re.sub(rb'<a href="/commands/(snapshot|restore)".*\n<br/>\n', b"", mine.body)
+        assert (theirs.status, theirs.body) == (mine.status, body), (method, path, theirs, mine)
+        assert theirs.headers["Content-Type"] == mine.headers["Content-Type"], (method, path)
+        if method == "HEAD":
+            assert theirs.headers["Content-Length"] == mine.headers["Content-Length"]
+        if method == "OPTIONS" and HAS_BACKUP_COMMANDS:
+            assert theirs.headers["Allow"] == mine.headers["Allow"]
+    listed = re.findall(r">(\w+)</a>", fetch(ours, "/commands").body.decode())
+    assert len(listed) == 28 and set(listed) <= set(NAMES)
+    # Apache 3.9 throws a NullPointerException.
+    assert command(ours, "ruok", "POST").status == 405
+    assert fetch(ours, "/commandsruok").status == 404
+
+
+def standalone_server():
+    with standalone("apache", KEYS) as apache, standalone("zoo", KEYS) as ours:
+        wait_for_admin(apache)
+        compare_http(apache, ours)
+        # 128 transactions yield the first digest for `hash`.
+        clients = [connect(server, writes=130) for server in (apache, ours)]
+        assert command(ours, "icfg").json()["initial_configuration"] == open(ours.config_file).read()
+        compare("standalone", (apache, clients[0].session), (ours, clients[1].session))
+        assert command(ours, "srvr").json()["server_stats"]["packets_received"] == 0, "srst has run"
+        assert command(ours, "cons").json()["connections"][0]["packets_received"] == 0, "crst has run"
+
+
+def ensemble_roles():
+    with Ensemble(["apache"] * 3, observers={3}, config=KEYS) as apache, Ensemble(["zoo"] * 3, observers={3}, config=KEYS) as ours:
+        both = apache, ours
+        for ensemble in both:
+            add_admin_ports(ensemble)
+            ensemble.spawn()
+        for ensemble in both:
+            assert ensemble.wait_settled() == 2, "the higher id wins"
+        for role, identity in ("leader", 2), ("follower", 1), ("observer", 3):
+            wait_for_admin(apache[identity])
+            clients = [connect(ensemble[identity]) for ensemble in both]
+            for ensemble in both:
+                zxids = lambda: {command(ensemble[number], "zabstate").json()["last_zxid"] for number in ensemble.ids}
+                wait("all members have the last write", lambda: len(zxids()) == 1)
+            compare(role, *((ensemble[identity], client.session) for ensemble, client in zip(both, clients)))
+            assert all(client.end() for client in clients)
+        requests = lambda: command(ours[2], "obsr").json()["observers"][0]["requests"]
+        assert requests() > 0 and command(ours[2], "orst").status == 200 and requests() == 0
+        for ensemble in both:
+            ensemble.kill(2)
+            wait("the follower stops serving", lambda: command(ensemble[1], "ruok").json()["error"] == NOT_SERVING)
+        compare("not serving", (apache[1], None), (ours[1], None))
+
+
+def secrets():
+    lines = ["# the old password was hunter1", "zookeeper.ssl.keyStore.password = hunter2\\", "  hunter3", "hunter4", "my.key=hunter5",
+             "DigestAuthenticationProvider.superDigest=super:hunter6", "ssl.trustStore.pass\\u0077ord hunter7"]
+    with standalone("zoo", {"admin.commandURL": "/x/y"}, extra_lines=lines) as server:
+        for name in "initial_configuration", "system_properties":
+            body = fetch(server, f"/x/y/{name}").body.decode()
+            assert "hunter" not in body and "superDigest" in body and server.data_folder in body, body
+        assert b'href="/x/y/ruok"' in fetch(server, "/x/y").body and command(server, "ruok").status == 404
+
+
+def cross_site():
+    with standalone("zoo") as server:
+        own = f"http://{server.host}:{server.keys['admin.serverPort']}/commands"
+        for headers in [{"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"}, {"Origin": "null"},
+                        {"Referer": "http://example.com/"}]:
+            for name in "stmk?traceMask=1", "srst", "crst", "orst", "snapshot", "restore":
+                assert command(server, name, headers=headers).status == 403, (name, headers)
+            assert command(server, "gtmk", headers=headers).json()["tracemask"] == 306
+        for mask, headers in enumerate([{}, {"Sec-Fetch-Site": "none"}, {"Sec-Fetch-Site": "same-origin"}, {"Referer": own}]):
+            assert command(server, f"stmk?traceMask={mask}", headers=headers).status == 200
+            assert four_letters(server.host, server.port, b"gtmk") == b"%d" % mask
+
+
+CASES = [standalone_server, ensemble_roles, secrets, cross_site, *backup.CASES]
+
+
+def main():
+    by_name = {case.__name__: case for case in CASES}
+    if unknown := set(sys.argv[1:]) - by_name.keys():
+        sys.exit(f"unknown cases {sorted(unknown)}; choose from {list(by_name)}")
+    print(f"the oracle is Apache ZooKeeper {RELEASE.name}")
+    failed = 0
+    for name in sys.argv[1:] or by_name:
+        begun, result = time.monotonic(), "ok"
+        try:
+            by_name[name]()
+        except Exception:
+            traceback.print_exc()
+            failed, result = failed + 1, "FAILED"
+        print(f"{name:24} {result} in {time.monotonic() - begun:.1f} s", flush=True)
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
