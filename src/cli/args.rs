@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench::BenchArgs;
+use super::client_tls::TlsArgs;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
-use super::status::StatusArgs;
 use crate::ids::Zxid;
 
 const AFTER_HELP: &str = "\
@@ -98,6 +98,39 @@ pub(super) enum Command {
     /// Inspect and verify snapshots.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+}
+
+const STATUS_AFTER_HELP: &str = "\
+Examples:
+  zoo-server status                                the server on this machine
+  zoo-server status zk1:2181,zk2:2181,zk3:2181     a connect string
+  zoo-server status zk1:8080,zk2:8080,zk3:8080     admin ports, which also tell why a server does not serve
+  zoo-server status --json zk1,zk2,zk3 | jq -r .verdict
+
+Exit codes:
+  0  healthy
+  1  degraded: clients are served, but a server is down, not ready or has a warning
+  2  invalid command line
+  3  unavailable: there is no quorum, or no server responds";
+
+/// Options of `status`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = STATUS_AFTER_HELP)]
+pub(super) struct StatusArgs {
+    /// Client ports or admin ports; the default port is 2181. Default: 127.0.0.1:8080, or else 127.0.0.1:2181.
+    #[arg(value_name = "HOST:PORT,...")]
+    pub(super) servers: Vec<String>,
+
+    /// Print one JSON object instead of a table.
+    #[arg(long)]
+    pub(super) json: bool,
+
+    /// How long to wait for all servers, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) timeout: u32,
+
+    #[command(flatten)]
+    pub(super) tls: TlsArgs,
 }
 
 /// Subcommands of `log`.

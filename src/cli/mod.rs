@@ -18,6 +18,7 @@ pub mod shell;
 mod snapshot;
 mod status;
 mod summary;
+mod supervisor;
 mod takeover;
 
 use std::process::ExitCode;
