@@ -1,14 +1,15 @@
 //! Apache metrics for components that this server does not have. Dashboards and checks expect the names, so they are
 //! reported as zero.
 
-/// Counters and gauges.
+/// Gauges.
+pub(super) const GAUGES: &[&str] = &["non_mtls_local_conn_count", "non_mtls_remote_conn_count"];
+
+/// Counters.
 pub(super) const COUNTERS: &[&str] = &[
     "add_dead_watcher_stall_time",
     "dead_watchers_cleared",
     "dead_watchers_queued",
     "insecure_admin_count",
-    "non_mtls_local_conn_count",
-    "non_mtls_remote_conn_count",
     "quit_leading_due_to_disloyal_voter",
     "request_throttle_wait_count",
     "requests_not_forwarded_to_commit_processor",

@@ -7,14 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
-use super::absent;
-use super::figures::{Counter, Latency, Measure, Tally};
+use super::catalog::{self, Metric, Value};
+use super::figures::Tally;
 use super::four_letter::Word;
 use super::java;
-use super::keyed::Keyed;
-use super::status::{ConnectionStatus, EnsembleStatus, Mode, ResponseBytes, Status};
+use super::status::{ConnectionStatus, EnsembleStatus, Mode, Status};
 use super::version::full_version;
-use crate::ids::{ServerId, SessionId};
+use crate::ids::SessionId;
 use crate::latency::{Histogram, Stage};
 use crate::wire::op::OpCode;
 
@@ -366,62 +365,11 @@ fn mntr(out: &mut String, status: &Status) {
     tell("server_state", &server.mode.name());
     if let Some(ensemble) = &status.ensemble {
         mntr_ensemble(&mut tell, &server.mode, ensemble);
-    } else {
-        tell("looking_count", &0);
-        tell("commit_count", &0);
     }
-    tell("uptime", &monitor.uptime_ms);
-    tell("avg_latency", &average_ms(&server.latency));
-    tell("max_latency", &(server.latency.max() / 1000));
-    tell("min_latency", &(server.latency.min() / 1000));
-    tell("packets_received", &server.packets_received);
-    tell("packets_sent", &server.packets_sent);
-    tell("num_alive_connections", &server.connections);
-    tell("outstanding_requests", &server.outstanding);
-    tell("znode_count", &server.node_count);
-    tell("watch_count", &monitor.watches);
-    tell("ephemerals_count", &monitor.ephemerals);
-    tell("approximate_data_size", &monitor.approximate_data_bytes);
-    tell("global_sessions", &monitor.global_sessions);
-    tell("local_sessions", &monitor.local_sessions);
-    tell("auth_failed_count", &monitor.auth_failed);
-    // Before the first response the sizes are -1, as in `BufferStats`.
-    let size = |size: fn(&ResponseBytes) -> u64| monitor.response_bytes.as_ref().map_or(-1, |bytes| size(bytes) as i64);
-    tell("last_client_response_size", &size(|bytes| bytes.last));
-    tell("max_client_response_size", &size(|bytes| bytes.max));
-    tell("min_client_response_size", &size(|bytes| bytes.min));
-    if let Some(files) = monitor.open_files {
-        tell("open_file_descriptor_count", &files);
-    }
-    if let Some(files) = monitor.open_files_max {
-        tell("max_file_descriptor_count", &files);
-    }
-    let figures = &monitor.figures;
-    for &counter in Counter::ALL {
-        if let Some(count) = figures.counter(counter) {
-            tell(counter.name(), &count);
+    for Metric { name, values, .. } in catalog::of_role(status).into_iter().chain(catalog::of_process(status)) {
+        for (key, value) in values {
+            metric(out, &key.map_or_else(|| name.to_owned(), |key| format!("{key}_{name}")), &value);
         }
-    }
-    for &measure in Measure::ALL {
-        if let Some(tally) = figures.measure(measure) {
-            summary(out, measure.name(), tally, if measure.is_time() { 1000 } else { 1 });
-        }
-    }
-    for &latency in Latency::ALL {
-        if let Some(values) = figures.latency(latency) {
-            summary_with_percentiles(out, latency.name(), values);
-        }
-    }
-    keyed(out, &monitor.keyed);
-    for name in absent::COUNTERS {
-        put(out, format_args!("zk_{name}\t0\n"));
-    }
-    out.push_str("zk_connection_drop_probability\t0.0\n");
-    for name in absent::SUMMARIES {
-        summary(out, name, &Tally::default(), 1);
-    }
-    for name in absent::LATENCIES {
-        summary_with_percentiles(out, name, &Histogram::default());
     }
     for &stage in Stage::ALL {
         microseconds(out, format_args!("stage_{}", stage.name()), monitor.stages.get(stage));
@@ -431,28 +379,15 @@ fn mntr(out: &mut String, status: &Status) {
     }
 }
 
+/// The lines of an ensemble member that are not in the catalog, because `/metrics` lacks them.
 fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemble: &EnsembleStatus) {
     if let Some(doing) = mode.peer_state() {
         tell("peer_state", &doing);
     }
-    tell("quorum_size", &ensemble.quorum_size);
     if let Some(master) = ensemble.observer_master {
         tell("observer_master_id", &master);
     }
-    tell("looking_count", &ensemble.elections);
-    // Only a leader commits.
-    tell("commit_count", &ensemble.leader.map_or(0, |_| ensemble.commits));
-    if let Some(leader) = ensemble.leader {
-        tell("learners", &leader.learners);
-        tell("synced_followers", &leader.synced_followers);
-        tell("synced_non_voting_followers", &0);
-        tell("synced_observers", &leader.synced_observers);
-        tell("pending_syncs", &leader.pending_syncs);
-        tell("leader_uptime", &leader.uptime_ms);
-        let [last, min, max] = leader.proposal_sizes();
-        tell("last_proposal_size", &last);
-        tell("min_proposal_size", &min);
-        tell("max_proposal_size", &max);
+    if ensemble.leader.is_some() {
         // Not an Apache metric. The closest equivalent there is a queue length.
         for (learner, lag) in &ensemble.lags {
             tell(&format!("{learner}_learner_lag"), lag);
@@ -460,31 +395,12 @@ fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensembl
     }
 }
 
-fn keyed(out: &mut String, keyed: &Keyed) {
-    for (name, namespaces) in [("read", &keyed.reads), ("write", &keyed.writes)] {
-        for (key, bytes) in namespaces.iter() {
-            summary(out, &format!("{key}_{name}_per_namespace"), bytes, 1);
-        }
-    }
-    for (key, sums) in keyed.quotas.iter() {
-        for (name, sum) in [
-            ("count_limit", sums.count_limit),
-            ("bytes_limit", sums.bytes_limit),
-            ("count_usage", sums.count_usage),
-            ("bytes_usage", sums.bytes_usage),
-        ] {
-            put(out, format_args!("zk_{key}_quota_{name}_per_namespace\t{sum}\n"));
-        }
-    }
-    for (key, count) in keyed.quota_errors.iter() {
-        put(out, format_args!("zk_{key}_quota_exceeded_error_per_namespace\t{count}\n"));
-    }
-    for (ServerId(id), learner) in &keyed.learners {
-        summary(out, &format!("{id}_learner_handler_qp_size"), &learner.queue_size, 1);
-        summary_with_percentiles(out, &format!("{id}_learner_handler_qp_time_ms"), &learner.queue_time);
-        if let Some(values) = &learner.ack_latency {
-            summary_with_percentiles(out, &format!("{id}_ack_latency"), values);
-        }
+fn metric(out: &mut String, name: &str, value: &Value<'_>) {
+    match *value {
+        Value::Integer(number) => put(out, format_args!("zk_{name}\t{number}\n")),
+        Value::Fraction(sum, count) => put(out, format_args!("zk_{name}\t{}\n", java::average(sum, count))),
+        Value::Summary(values, unit) => summary(out, name, values.tally(), unit),
+        Value::Latency(values) => summary_with_percentiles(out, name, values),
     }
 }
 

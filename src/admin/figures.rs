@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 pub use crate::latency::Tally;
-use crate::latency::{Histogram, Milestone, names};
+use crate::latency::{Distribution, Histogram, Milestone, names};
 
 names! {
     /// Counters, which only increase until `srst` resets them.
@@ -217,7 +217,7 @@ impl Latency {
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     counters: [Option<u64>; Counter::ALL.len()],
-    measures: [Option<Tally>; Measure::ALL.len()],
+    measures: [Option<Distribution>; Measure::ALL.len()],
     latencies: [Option<Histogram>; Latency::ALL.len()],
 }
 
@@ -226,7 +226,7 @@ impl Figures {
     pub fn of(counters: &[Counter], measures: &[Measure], latencies: &[Latency]) -> Self {
         let mut figures = Self::default();
         counters.iter().for_each(|&counter| figures.counters[counter as usize] = Some(0));
-        measures.iter().for_each(|&measure| figures.measures[measure as usize] = Some(Tally::default()));
+        measures.iter().for_each(|&measure| figures.measures[measure as usize] = Some(Distribution::default()));
         latencies.iter().for_each(|&latency| figures.latencies[latency as usize] = Some(Histogram::default()));
         figures
     }
@@ -247,7 +247,7 @@ impl Figures {
     }
 
     /// Merges recorded values into a summary.
-    pub fn add_tally(&mut self, measure: Measure, values: &Tally) {
+    pub fn add_values(&mut self, measure: Measure, values: &Distribution) {
         self.measures[measure as usize].get_or_insert_default().merge(values);
     }
 
@@ -285,7 +285,7 @@ impl Figures {
     /// Resets all values (`srst`). The metrics stay declared.
     pub fn reset(&mut self) {
         self.counters.iter_mut().flatten().for_each(|count| *count = 0);
-        self.measures.iter_mut().flatten().for_each(|tally| *tally = Tally::default());
+        self.measures.iter_mut().flatten().for_each(|values| *values = Distribution::default());
         self.latencies.iter_mut().flatten().for_each(Histogram::reset);
     }
 
@@ -294,8 +294,13 @@ impl Figures {
         self.counters[counter as usize]
     }
 
-    /// A summary's values. `None` if it was never declared or recorded.
+    /// A summary's count, sum, minimum and maximum. `None` if it was never declared or recorded.
     pub fn measure(&self, measure: Measure) -> Option<&Tally> {
+        self.distribution(measure).map(Distribution::tally)
+    }
+
+    /// Like `measure`, with quantiles.
+    pub fn distribution(&self, measure: Measure) -> Option<&Distribution> {
         self.measures[measure as usize].as_ref()
     }
 

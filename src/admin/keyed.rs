@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::ids::ServerId;
-use crate::latency::{Histogram, Namespaces, Tally};
+use crate::latency::{Distribution, Histogram, Namespaces};
 use crate::tree::View;
 use crate::tree::quota::{StatsTrack, limits_path, stats_path};
 
@@ -11,9 +11,9 @@ use crate::tree::quota::{StatsTrack, limits_path, stats_path};
 #[derive(Clone, Debug, Default)]
 pub struct Keyed {
     /// Bytes per read.
-    pub reads: Namespaces<Tally>,
+    pub reads: Namespaces<Distribution>,
     /// Bytes per write.
-    pub writes: Namespaces<Tally>,
+    pub writes: Namespaces<Distribution>,
     /// Requests that a hard quota rejected.
     pub quota_errors: Namespaces<u64>,
     /// See [`quotas`].
@@ -22,11 +22,28 @@ pub struct Keyed {
     pub learners: BTreeMap<ServerId, LearnerFigures>,
 }
 
+impl Keyed {
+    /// Adds the measurements of an earlier period. Learners that have left since are omitted, which bounds their number.
+    pub(super) fn add_earlier(&mut self, earlier: &Self) {
+        self.reads.add_earlier(&earlier.reads, Distribution::merge);
+        self.writes.add_earlier(&earlier.writes, Distribution::merge);
+        self.quota_errors.add_earlier(&earlier.quota_errors, |sum, count| *sum += count);
+        for (server, learner) in &mut self.learners {
+            let Some(earlier) = earlier.learners.get(server) else { continue };
+            learner.queue_size.merge(&earlier.queue_size);
+            learner.queue_time.merge(&earlier.queue_time);
+            if let Some(latencies) = &earlier.ack_latency {
+                learner.ack_latency.get_or_insert_default().merge(latencies);
+            }
+        }
+    }
+}
+
 /// A leader's measurements of one learner.
 #[derive(Clone, Debug, Default)]
 pub struct LearnerFigures {
     /// Entries in its send queue.
-    pub queue_size: Tally,
+    pub queue_size: Distribution,
     /// Time spent in that queue.
     pub queue_time: Histogram,
     /// Time from a proposal to its acknowledgment. `None` before the first acknowledgment, so always `None` for

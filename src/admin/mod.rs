@@ -3,13 +3,19 @@
 //! [`answer()`] returns the same text as Apache's server. [`needs`] lists the parts of a [`Status`] that the server
 //! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it
 //! sends the text. Metrics of components that this server lacks are zero.
+//!
+//! [`prometheus`] formats the same metrics for `/metrics`, and [`dashboard`] has the queries that read them.
 
 mod absent;
 mod answer;
+mod catalog;
+pub mod dashboard;
 pub mod figures;
 pub mod four_letter;
 mod java;
 pub mod keyed;
+pub mod prometheus;
+pub mod recorded;
 pub mod status;
 pub mod version;
 

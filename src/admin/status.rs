@@ -1,10 +1,13 @@
 //! Server status for four-letter commands. The server fills it in and [`super::answer()`] formats it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use super::figures::{Figures, Tally};
 use super::keyed::Keyed;
+use super::recorded::Recorded;
 use crate::ids::{SessionId, Zxid};
 use crate::latency::{Operations, Stages};
 use crate::time::WallTime;
@@ -271,6 +274,8 @@ pub struct MonitorStatus {
     pub operations: Operations,
     /// Latencies by stage, merged across threads.
     pub stages: Stages,
+    /// The values that `srst` has removed from the four fields above. `None` if it has never run.
+    pub before_reset: Option<Arc<Recorded>>,
     /// Ephemeral znodes.
     pub ephemerals: u64,
     /// Bytes of all paths and data (`DataTree.approximateDataSize`).
@@ -291,6 +296,26 @@ pub struct MonitorStatus {
     pub open_files: Option<u64>,
     /// The open file limit of the process, `None` if unknown.
     pub open_files_max: Option<u64>,
+}
+
+impl MonitorStatus {
+    /// Replaces the counters, summaries and latencies.
+    pub fn set_recorded(&mut self, Recorded { figures, keyed, operations, stages }: Recorded) {
+        (self.figures, self.keyed, self.operations, self.stages) = (figures, keyed, operations, stages);
+    }
+
+    /// Makes the counters, summaries and latencies cover the time since startup, not since the last `srst`.
+    pub fn undo_resets(&mut self) {
+        let Some(earlier) = self.before_reset.take() else { return };
+        let mut recorded = Recorded {
+            figures: take(&mut self.figures),
+            keyed: take(&mut self.keyed),
+            operations: take(&mut self.operations),
+            stages: take(&mut self.stages),
+        };
+        recorded.add_earlier(&earlier);
+        self.set_recorded(recorded);
+    }
 }
 
 /// Response sizes in bytes.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench::BenchArgs;
+use super::dashboard::DashboardCommand;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
 use crate::ids::Zxid;
@@ -93,6 +94,9 @@ pub(super) enum Command {
     /// Inspect and verify snapshots.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Print a Grafana dashboard or Prometheus alert rules.
+    #[command(subcommand)]
+    Dashboard(DashboardCommand),
 }
 
 /// Subcommands of `log`.

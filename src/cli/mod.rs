@@ -5,6 +5,7 @@ mod args;
 mod bench;
 mod client_tls;
 mod configure;
+mod dashboard;
 mod describe;
 mod failure;
 mod folder;
@@ -49,6 +50,7 @@ pub fn main() -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
+        Command::Dashboard(command) => dashboard::run(command),
         Command::Log(command) => log::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),
     };

@@ -107,6 +107,7 @@ impl Config {
         http::options::Options {
             admin,
             metrics: self.http.metrics.map(|listen| address(listen, has_ipv6)),
+            exports_process: self.http.exports_process,
             command_path: self.http.command_path.clone(),
             idle_timeout: self.http.idle_timeout,
         }

@@ -29,6 +29,8 @@ pub struct HttpConfig {
     pub admin: Option<AdminConfig>,
     /// `metricsProvider.httpHost` and `metricsProvider.httpPort`, if the Prometheus provider is selected.
     pub metrics: Option<Listen>,
+    /// `metricsProvider.exportJvmInfo`.
+    pub exports_process: bool,
     /// `admin.commandURL`, with a leading slash and no trailing one.
     pub command_path: String,
     /// `admin.idleTimeout`.
@@ -54,7 +56,14 @@ impl HttpConfig {
         let idle_ms = u64::try_from(settings.lenient_int("admin.idleTimeout", IDLE_TIMEOUT_DEFAULT_MS)).unwrap_or(0);
         // Jetty treats zero as "no timeout". Here it means a day.
         let idle_timeout = if idle_ms > 0 { Duration::from_millis(idle_ms) } else { Duration::from_hours(24) };
-        Ok(Self { admin, metrics: metrics(settings)?, command_path: command_path(settings)?, idle_timeout })
+        let exports_process = settings.flag("metricsProvider.exportJvmInfo", true);
+        Ok(Self {
+            admin,
+            metrics: metrics(settings)?,
+            exports_process,
+            command_path: command_path(settings)?,
+            idle_timeout,
+        })
     }
 
     /// Whether any HTTP port is enabled.

@@ -8,6 +8,7 @@ use tokio::sync::Mutex as Queue;
 use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
+use super::exporter::Exporter;
 use super::options::Options;
 use crate::admin::Word;
 use crate::rt::clock;
@@ -26,6 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// See the module documentation.
 pub(super) struct Context {
+    pub(super) exporter: Exporter,
     pub(super) options: Options,
     pub(super) budget: Budget,
     /// Plain connections to an admin port that also accepts TLS (`insecure_admin_count`).
@@ -38,6 +40,7 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn new(options: Options) -> Self {
         Self {
+            exporter: Exporter::new(options.exports_process),
             options,
             budget: Budget::default(),
             insecure_connections: AtomicU64::new(0),

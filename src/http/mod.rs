@@ -11,6 +11,7 @@
 //! | `connections` | limits the number of connections and closes idle ones |
 //! | `routes` | maps each path to its handler |
 //! | `context` | the state that handlers share, including paced access to the server's status |
+//! | `metrics`, `exporter` | `/metrics`: the handler, and the data for a scrape |
 //! | `exchange` | requests and responses |
 //! | `budget` | limits the memory of unsent responses |
 
@@ -19,6 +20,8 @@ mod budget;
 mod connections;
 mod context;
 mod exchange;
+mod exporter;
+mod metrics;
 pub mod options;
 mod routes;
 mod runtime;

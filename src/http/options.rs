@@ -12,6 +12,8 @@ pub struct Options {
     pub admin: Option<AdminPort>,
     /// The address of the Prometheus port; `None` if it is disabled.
     pub metrics: Option<SocketAddr>,
+    /// Whether `/metrics` has the `process_*` families (`metricsProvider.exportJvmInfo`).
+    pub exports_process: bool,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
     /// A connection that transfers nothing for this long is closed (`admin.idleTimeout`).

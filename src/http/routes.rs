@@ -7,6 +7,7 @@ use hyper::{Method, StatusCode};
 
 use super::context::Context;
 use super::exchange::{Interface, Peer, Request, Response, empty, error_text};
+use super::metrics;
 
 /// Handles one request.
 pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Request) -> Response {
@@ -15,6 +16,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
     }
     let path = request.uri().path().to_owned();
     match (peer.interface, path.as_str()) {
+        (_, "/metrics") => metrics::respond(context, request).await,
         (Interface::Metrics, _) => error_text(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics"),
         (Interface::Admin, _) => {
             let commands = &context.options.command_path;

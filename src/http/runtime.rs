@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::accept::{self, Port};
 use super::context::Context;
 pub use super::exchange::Interface;
+use super::metrics;
 use super::options::{Options, Transport};
 use crate::rt::limits;
 use crate::rt::listener::{self, BindError};
@@ -71,6 +72,7 @@ impl HttpServer {
             let port = Port { interface, listener: tokio::net::TcpListener::from_std(socket)?, transport };
             runtime.spawn(accept::run(port, context.clone()));
         }
+        runtime.spawn(metrics::slide_window(context.clone()));
         let (stop, stopped) = oneshot::channel();
         let thread = limits::spawn_thread("zoo-http", None, move || run(runtime, stopped))?;
         Ok(Some(Self { context, admin_url, metrics_address, running: Some((thread, stop)) }))

@@ -1,5 +1,6 @@
 //! Histograms with exact count, sum, minimum and maximum. Quantiles come from HDR buckets.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use hdrhistogram::Histogram as Buckets;
@@ -107,6 +108,14 @@ impl Histogram {
     pub fn quantile(&self, quantile: f64) -> u64 {
         // A bucket reports its upper bound, which may exceed every recorded value.
         self.buckets.value_at_quantile(quantile).min(self.tally.max)
+    }
+
+    /// The non-empty buckets in ascending order: the latencies that each covers, in microseconds, and its count.
+    pub fn buckets(&self) -> impl Iterator<Item = (RangeInclusive<u64>, u64)> {
+        self.buckets.iter_recorded().map(|bucket| {
+            let last = bucket.value_iterated_to();
+            (self.buckets.lowest_equivalent(last)..=last, bucket.count_at_value())
+        })
     }
 }
 

@@ -43,6 +43,7 @@
 //! clamped. It is allocated on its first value and never grows. Recording finds a bucket from the value's leading zeros
 //! and adds to it, once for all requests with the same time.
 
+mod distribution;
 mod histogram;
 mod names;
 mod namespaces;
@@ -50,6 +51,7 @@ mod operations;
 mod stages;
 mod table;
 
+pub use distribution::Distribution;
 pub use histogram::{Histogram, LATENCY_US_MAX, Tally};
 pub(crate) use names::names;
 pub use namespaces::{NAMESPACES_MAX, Namespaces};

@@ -49,6 +49,15 @@ impl<T: Default> Namespaces<T> {
         other.iter().for_each(|(key, value)| add(self.of_name(key.as_bytes()), value));
     }
 
+    /// Like `merge`, but if there are too many namespaces, those of `earlier` keep their keys.
+    pub fn add_earlier(&mut self, earlier: &Self, add: impl Fn(&mut T, &T))
+    where
+        T: Clone,
+    {
+        let later = std::mem::replace(self, earlier.clone());
+        self.merge(&later, add);
+    }
+
     /// Each key once, with its value.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
         self.entries.iter().map(|(key, value)| (&**key, value)).chain(self.other.iter().map(|value| (OTHER, value)))

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::latency::{Milestones, Namespaces, Stages, Tally};
+use crate::latency::{Distribution, Milestones, Namespaces, Stages};
 use crate::time::Instant;
 use crate::tree::Version;
 use crate::wire::acl::Id;
@@ -147,7 +147,7 @@ pub enum Question {
     Sessions,
     /// The watches, one by one.
     Watches,
-    /// Reset the counters and latencies.
+    /// Reset the counters and latencies. The answer carries their last values.
     ResetStats,
     /// Reset the counters of each connection.
     ResetConnections,
@@ -251,17 +251,17 @@ pub struct ReplicaReport {
 #[derive(Clone, Debug, Default)]
 pub struct QueueReport {
     /// Transactions in each batch that this server created.
-    pub batched: Tally,
+    pub batched: Distribution,
     /// Changes of znodes in those batches.
     pub changes: u64,
     /// How many of those changes wait for their commit.
     pub changes_in_flight: u64,
     /// Requests that a learner took from its shards in each turn.
-    pub forwarded: Tally,
+    pub forwarded: Distribution,
     /// Synchronizations by DIFF or TRUNC in progress, at the start and end of each.
-    pub diffs: Tally,
+    pub diffs: Distribution,
     /// Like `diffs`, for SNAP.
-    pub snapshots: Tally,
+    pub snapshots: Distribution,
 }
 
 /// Running totals. The replica has no clock, so the caller compares these totals to find out what a turn spent its time

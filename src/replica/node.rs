@@ -129,6 +129,10 @@ impl Replica {
     fn handle_told(&mut self, ask: Ask, part: Part) {
         if let Some(parts) = self.queries.add_part(ask, part, self.core.shards()) {
             let gathered = Gathered { replica: self.report(ask.question), parts };
+            // Queries complete in the order in which the shards saw them. So each sees all of a reset or none of it.
+            if ask.question == Question::ResetStats {
+                queries::reset(&mut self.core);
+            }
             self.core.tell_shard(ask.shard, ToShard::Answer(ask, Arc::new(gathered)));
         }
     }

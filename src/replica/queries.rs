@@ -17,10 +17,6 @@ pub(super) struct Queries {
 impl Queries {
     /// Asks every shard for its part.
     pub(super) fn start(&mut self, core: &mut Core, ask: Ask) {
-        if ask.question == Question::ResetStats {
-            core.meter_mut().reset();
-            core.pipeline_mut().reset_quota_errors();
-        }
         if self.pending.len() == PENDING_MAX {
             self.pending.pop_front();
         }
@@ -38,6 +34,12 @@ impl Queries {
         }
         self.pending.remove(index).map(|(_, parts)| parts)
     }
+}
+
+/// Resets the replica's measurements (`srst`).
+pub(super) fn reset(core: &mut Core) {
+    core.meter_mut().reset();
+    core.pipeline_mut().reset_quota_errors();
 }
 
 /// The replica's part of an answer, without the ensemble status.

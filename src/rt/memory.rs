@@ -83,6 +83,11 @@ pub(super) fn resident() -> Option<u64> {
     sizes().map(|[_, resident, ..]| resident)
 }
 
+/// The size of the address space and the resident set size, in bytes.
+pub fn virtual_and_resident() -> Option<(u64, u64)> {
+    sizes().map(|[all, resident, ..]| (all, resident))
+}
+
 /// The process's sizes in bytes from `/proc/self/statm`: total, resident, shared, code, (unused), data.
 fn sizes() -> Option<[u64; 6]> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;

@@ -1,6 +1,7 @@
 //! Information about the process and the machine, for operators. Rarely called; reads small files in /proc.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
@@ -61,7 +62,20 @@ pub fn folder_bytes(folder: &Path) -> u64 {
 
 /// The number of files that this process has open.
 pub fn open_files() -> Option<u64> {
-    Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
+    // Since Linux 6.2, the folder's size is the number of its entries. Listing them takes milliseconds on a busy server.
+    let counted = fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|files| *files > 0);
+    counted.or_else(|| Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64))
+}
+
+/// The bytes that an unprivileged user can still write to a folder's file system, and the size of that file system.
+pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
+    let folder = fs::File::open(folder).ok()?;
+    // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.
+    let found = unsafe {
+        let mut found: libc::statvfs = std::mem::zeroed();
+        (libc::fstatvfs(folder.as_raw_fd(), &raw mut found) == 0).then_some(found)
+    }?;
+    Some((found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
 }
 
 /// The resident memory of this process and its memory limit, both in bytes.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::super::figures::Figures;
+use super::super::figures::{Counter, Figures, Latency, Measure};
 use super::super::four_letter::WORDS;
+use super::super::keyed::Keyed;
 use super::super::status::{
     About, ConfStatus, ConnectionSession, EnsembleStatus, EnvironmentStatus, LeaderStatus, MemberStatus, MemoryStatus,
     MonitorStatus, ResponseBytes, ServerStatus, SessionStatus,
@@ -55,6 +56,7 @@ fn monitor() -> MonitorStatus {
         keyed: Keyed::default(),
         operations,
         stages,
+        before_reset: None,
         ephemerals: 2,
         approximate_data_bytes: 54,
         watches: 4,

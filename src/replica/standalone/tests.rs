@@ -1,3 +1,4 @@
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::{ServerId, SessionId, Zxid};
@@ -5,7 +6,7 @@ use crate::latency::{Histogram, Milestone, Stage};
 use crate::pipeline::{self, Pipeline};
 use crate::replica::batch::ReplyKind;
 use crate::replica::core::SESSION_RESERVE_BYTES;
-use crate::replica::message::{Ask, Connect, ConnectionId, Question, ShardBatch, ShardItem, ToShard, Write};
+use crate::replica::message::{Ask, Connect, ConnectionId, Part, Question, ShardBatch, ShardItem, ToShard, Write};
 use crate::replica::{Action, Event, Now, Options, Replica};
 use crate::session::{Sessions, first_id};
 use crate::storage::core::Command;
@@ -183,7 +184,7 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
     assert!(report.stages.get(Stage::Quorum).is_none() && report.milestones.get(Milestone::Committed).is_none());
 
     let ask = Ask { shard: 0, ticket: 1, question: Question::ResetStats };
-    replica.handle(at(19), items(vec![ShardItem::Ask(ask)], Vec::new()));
+    replica.handle(at(19), items(vec![ShardItem::Ask(ask), ShardItem::Told(ask, Part(Arc::new(())))], Vec::new()));
     let report = replica.report(Question::Stats);
     assert_eq!(tally(report.stages.get(Stage::Queue)), (0, 0, 0));
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (0, 0, 0));

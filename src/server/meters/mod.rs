@@ -1,4 +1,4 @@
-//! Metrics of the write path that only `mntr` reports. They exist only if that command is allowed.
+//! Metrics of the write path that only `mntr` and the HTTP interfaces report. They exist only if one is enabled.
 //!
 //! The replica's shell feeds them once per turn or batch, with clock readings that it already has.
 
@@ -13,8 +13,9 @@ use self::log::LogMeter;
 use super::peers::Peers;
 use crate::admin::figures::{Figures, Latency, Measure};
 use crate::admin::keyed::Keyed;
+use crate::admin::recorded::Recorded;
 use crate::ids::Zxid;
-use crate::latency::{Namespaces, Tally};
+use crate::latency::{Distribution, Namespaces};
 use crate::replica::Replica;
 use crate::replica::batch::Published;
 use crate::replica::message::{Part, Standing, WorkDone};
@@ -26,12 +27,14 @@ use crate::wire::watch_event::EventType;
 #[derive(Default)]
 pub(super) struct Meters {
     figures: Figures,
-    writes: Namespaces<Tally>,
+    writes: Namespaces<Distribution>,
     log: LogMeter,
     learners: LearnerMeter,
     /// The replica's totals at the end of the last turn.
     before: WorkDone,
     turn: Turn,
+    /// The values that `srst` has removed from all threads. Prometheus's counters still include them.
+    before_reset: Option<Arc<Recorded>>,
 }
 
 /// One turn of the shell: it handles events, then launches a batch and performs the actions.
@@ -69,8 +72,8 @@ impl Meters {
         for segment in &published.segments {
             self.turn.replies += segment.replies.iter().map(|replies| replies.len() as u64).sum::<u64>();
             for change in segment.changes.iter().filter(|change| change.event != EventType::NodeChildrenChanged) {
-                if let Some(tally) = self.writes.of_path(change.path.as_bytes()) {
-                    tally.record(change.path.len() as u64 + u64::from(change.data_len));
+                if let Some(bytes) = self.writes.of_path(change.path.as_bytes()) {
+                    bytes.record(change.path.len() as u64 + u64::from(change.data_len));
                 }
             }
         }
@@ -97,17 +100,22 @@ impl Meters {
         }
     }
 
-    /// Resets all values (`srst`).
-    pub(super) fn reset(&mut self) {
+    /// Resets all values (`srst`). `removed` has the values of all threads since the previous reset.
+    pub(super) fn reset(&mut self, mut removed: Recorded) {
+        if let Some(earlier) = &self.before_reset {
+            removed.add_earlier(earlier);
+        }
+        self.before_reset = Some(Arc::new(removed));
         self.figures.reset();
         self.writes = Namespaces::default();
         self.learners = LearnerMeter::default();
     }
 
     /// The values, as parts of the answer to a four-letter command.
-    pub(super) fn parts(&self) -> [Part; 2] {
+    pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
         let keyed = Keyed { writes: self.writes.clone(), learners: self.learners.figures(), ..Keyed::default() };
-        [Part(Arc::new(self.figures.clone())), Part(Arc::new(keyed))]
+        let before_reset = self.before_reset.clone().map(|recorded| Part(recorded));
+        [Part(Arc::new(self.figures.clone())), Part(Arc::new(keyed))].into_iter().chain(before_reset)
     }
 }
 

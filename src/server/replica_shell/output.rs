@@ -16,7 +16,7 @@ use crate::server::messages::LogCommand;
 use crate::server::meters::Meters;
 use crate::server::options::PeerOptions;
 use crate::server::peers::Peers;
-use crate::server::shard::{SharedCounts, ToShardInbox};
+use crate::server::shard::{SharedCounts, ToShardInbox, recorded};
 use crate::storage::apache::SnapWriter;
 use crate::storage::core::Command;
 use crate::time::Instant;
@@ -108,10 +108,11 @@ impl Output {
             ToShard::Answer(ask, gathered) => {
                 let gathered = Arc::make_mut(gathered);
                 self.watch.add_to(ask.question, gathered);
-                match ask.question {
-                    Question::ResetStats => self.measure(Meters::reset),
-                    Question::Stats => self.measure(|meters| gathered.parts.extend(meters.parts())),
-                    _ => {}
+                if matches!(ask.question, Question::Stats | Question::ResetStats) {
+                    self.measure(|meters| gathered.parts.extend(meters.parts()));
+                }
+                if ask.question == Question::ResetStats {
+                    self.measure(|meters| meters.reset(recorded(gathered)));
                 }
             }
             ToShard::Published(published) => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::admin::figures::{Counter, Figures, Measure};
 use crate::ids::Zxid;
-use crate::latency::{Stage, Stages, Tally};
+use crate::latency::{Distribution, Stage, Stages};
 use crate::replica::message::{Gathered, Part, Question, Standing};
 use crate::rt::clock;
 use crate::storage::core::{Command, Report};
@@ -35,7 +35,7 @@ pub(super) struct Stopwatch {
     /// When the leader was elected, until this server serves clients under it.
     elected_at: Option<Instant>,
     /// Election times that are held until the role is known, because observers do not report them.
-    elections: Tally,
+    elections: Distribution,
     /// The last transaction that is durable.
     durable: Zxid,
 }
@@ -58,7 +58,7 @@ impl Stopwatch {
             electing_since: Some(now),
             unavailable_since: Some(now),
             elected_at: None,
-            elections: Tally::default(),
+            elections: Distribution::default(),
             durable,
         }
     }
@@ -82,7 +82,7 @@ impl Stopwatch {
             Standing::Leading | Standing::Following | Standing::Observing => {
                 let elections = std::mem::take(&mut self.elections);
                 if standing != Standing::Observing {
-                    self.figures.add_tally(Measure::ElectionTime, &elections);
+                    self.figures.add_values(Measure::ElectionTime, &elections);
                 }
                 let elected_at = self.elected_at.take();
                 if let Some(since) = self.unavailable_since.take() {
@@ -140,20 +140,20 @@ impl Stopwatch {
         self.figures.add(Counter::SlowSyncs, 1);
     }
 
-    /// Adds these metrics to the answer to `question`. `srst` resets them first.
+    /// Adds these metrics to the answer to `question`. `srst` then resets them.
     pub(super) fn add_to(&mut self, question: Question, gathered: &mut Gathered) {
         let expired = gathered.replica.expired_count;
         let mismatches = gathered.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);
+        let mut figures = self.figures.clone();
+        figures.add(Counter::StaleSessionsExpired, expired - self.expired_before);
+        figures.add(Counter::DigestMismatches, mismatches - self.mismatches_before);
+        gathered.parts.push(Part(Arc::new(figures)));
+        gathered.replica.stages.merge(&self.stages);
         if question == Question::ResetStats {
             self.figures.reset();
             self.stages.reset();
             self.expired_before = expired;
             self.mismatches_before = mismatches;
         }
-        let mut figures = self.figures.clone();
-        figures.add(Counter::StaleSessionsExpired, expired - self.expired_before);
-        figures.add(Counter::DigestMismatches, mismatches - self.mismatches_before);
-        gathered.parts.push(Part(Arc::new(figures)));
-        gathered.replica.stages.merge(&self.stages);
     }
 }

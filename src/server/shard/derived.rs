@@ -23,10 +23,10 @@ pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
     let queues = &replica.queues;
     figures.add(Counter::ChangesQueued, queues.changes);
     figures.add(Counter::ChangesRemoved, queues.changes.saturating_sub(queues.changes_in_flight));
-    figures.add_tally(Measure::PrepQueueSize, &queues.batched);
-    figures.add_tally(Measure::LearnerQueueSize, &queues.forwarded);
-    figures.add_tally(Measure::InflightDiffs, &queues.diffs);
-    figures.add_tally(Measure::InflightSnaps, &queues.snapshots);
+    figures.add_values(Measure::PrepQueueSize, &queues.batched);
+    figures.add_values(Measure::LearnerQueueSize, &queues.forwarded);
+    figures.add_values(Measure::InflightDiffs, &queues.diffs);
+    figures.add_values(Measure::InflightSnaps, &queues.snapshots);
 
     let add_stage = |figures: &mut Figures, latency, stage| {
         if let Some(values) = stats.stages.get(stage) {
@@ -37,25 +37,25 @@ pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
         figures.add(Counter::Prepared, stats.operations.tally().count);
         add_stage(&mut figures, Latency::PrepQueue, Stage::Queue);
     }
-    if let Some(ensemble) = &replica.ensemble {
+    if replica.ensemble.is_some() {
         figures.add_latency(Latency::ReadCommitProc, &stats.reads.waits(reads.tally().count));
         figures.add_latency(Latency::WriteCommitProc, &updates);
         add_stage(&mut figures, Latency::WriteCommitted, Stage::Publish);
         add_stage(&mut figures, Latency::ReadFinal, Stage::Answer);
         add_stage(&mut figures, Latency::WriteFinal, Stage::Answer);
-        add_ensemble_counters(&mut figures, ensemble);
     }
     figures
 }
 
-fn add_ensemble_counters(figures: &mut Figures, ensemble: &EnsembleReport) {
+/// Adds the counters of an ensemble member that `srst` does not reset.
+pub(super) fn add_ensemble_counters(figures: &mut Figures, ensemble: &EnsembleReport) {
     figures.add(Counter::DiffSyncs, ensemble.syncs.diffs);
     figures.add(Counter::SnapSyncs, ensemble.syncs.snapshots);
     figures.add(Counter::Revalidations, ensemble.syncs.revalidations);
     figures.add(Counter::Commits, ensemble.commits);
     if ensemble.standing == Standing::Leading {
         figures.add(Counter::Proposals, ensemble.commits + ensemble.outstanding_proposals);
-    } else {
+    } else if matches!(ensemble.standing, Standing::Following | Standing::Observing) {
         figures.add(Counter::CommitsReceived, ensemble.commits);
     }
 }

@@ -22,7 +22,6 @@ use crate::time::{Instant, WallTime};
 
 use super::connection::{Connection, Queued, Stage};
 use super::gathering::{Gathering, ShardPart, mode};
-use super::stats::ShardStats;
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
 /// Whether the command's output must be built on a helper thread.
@@ -128,12 +127,8 @@ impl State {
 
     /// This shard's part of an answer.
     pub(super) fn part(&mut self, options: &ShardOptions, question: Question) -> Part {
-        match question {
-            Question::ResetStats => self.stats = ShardStats::default(),
-            Question::ResetConnections => {
-                self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
-            }
-            Question::Stats | Question::Connections | Question::Sessions | Question::Watches => {}
+        if question == Question::ResetConnections {
+            self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
         }
         let (now, wall) = (clock::now(), clock::wall());
         let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
@@ -155,7 +150,7 @@ impl State {
             }
         }
         Part(Arc::new(ShardPart {
-            stats: self.stats.clone(),
+            stats: if question == Question::ResetStats { std::mem::take(&mut self.stats) } else { self.stats.clone() },
             outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
             watches: self.watches.len() as u64,
             connections,

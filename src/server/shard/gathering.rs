@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::admin::figures::{Counter, Figures};
 use crate::admin::keyed::{self, Keyed};
+use crate::admin::recorded::Recorded;
 use crate::admin::status::{
     ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ResponseBytes, SessionStatus, Status,
 };
@@ -101,26 +102,8 @@ impl Gathering {
     fn add(&mut self, gathered: &Gathered) {
         let (word, status) = (self.word, &mut self.status);
         let mut stats = ShardStats::default();
-        for part in &gathered.parts {
-            if let Some(figures) = part.0.downcast_ref::<Figures>() {
-                if word == Word::Mntr {
-                    stats.figures.merge(figures);
-                }
-                continue;
-            }
-            if let Some(keyed) = part.0.downcast_ref::<Keyed>() {
-                if word == Word::Mntr {
-                    status.monitor.keyed.clone_from(keyed);
-                }
-                continue;
-            }
-            let part = part.0.downcast_ref::<ShardPart>().expect("a part is a shard's, or the replica's figures");
-            if word == Word::Mntr {
-                stats.figures.merge(&part.stats.figures);
-                stats.reads.merge(&part.stats.reads);
-            }
-            stats.operations.merge(&part.stats.operations);
-            stats.stages.merge(&part.stats.stages);
+        for part in parts::<ShardPart>(gathered) {
+            status.server.latency.merge(&part.stats.operations.tally());
             stats.packets_received += part.stats.packets_received;
             stats.packets_sent += part.stats.packets_sent;
             stats.auth_failed += part.stats.auth_failed;
@@ -133,20 +116,18 @@ impl Gathering {
                 status.watches.entry(*session).or_default().extend(paths);
             }
         }
-        status.server.latency = stats.operations.tally();
         status.server.packets_received = stats.packets_received;
         status.server.packets_sent = stats.packets_sent;
-        stats.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
         if word == Word::Mntr {
-            stats.stages.merge(&gathered.replica.stages);
-            stats.figures.merge(&derived::figures(&stats, &gathered.replica));
-            stats.figures.add(Counter::TlsHandshakes, self.handshakes);
-            status.monitor.keyed.reads = stats.reads.bytes;
-            status.monitor.keyed.quota_errors = gathered.replica.quota_errors.clone();
+            status.monitor.set_recorded(recorded(gathered));
+            status.monitor.before_reset = gathered.parts.iter().find_map(|part| part.0.clone().downcast().ok());
             status.monitor.keyed.quotas = keyed::quotas(&self.version);
-            (status.monitor.operations, status.monitor.stages) = (stats.operations, stats.stages);
+            status.monitor.figures.add(Counter::TlsHandshakes, self.handshakes);
+            if let Some(ensemble) = &gathered.replica.ensemble {
+                derived::add_ensemble_counters(&mut status.monitor.figures, ensemble);
+            }
         }
-        status.monitor.figures = stats.figures;
+        status.monitor.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
         status.monitor.response_bytes = stats.response_bytes;
         status.monitor.auth_failed = stats.auth_failed;
         status.monitor.global_sessions = gathered.replica.session_count;
@@ -180,6 +161,31 @@ impl Gathering {
         }
         status
     }
+}
+
+/// The parts of one type. Each shard sends a [`ShardPart`], and the replica's shell adds its own measurements.
+fn parts<T: 'static>(gathered: &Gathered) -> impl Iterator<Item = &T> {
+    gathered.parts.iter().filter_map(|part| part.0.downcast_ref())
+}
+
+/// Merges the measurements of all threads since the last `srst`.
+pub(in crate::server) fn recorded(gathered: &Gathered) -> Recorded {
+    let mut stats = ShardStats::default();
+    for part in parts::<ShardPart>(gathered) {
+        stats.figures.merge(&part.stats.figures);
+        stats.reads.merge(&part.stats.reads);
+        stats.operations.merge(&part.stats.operations);
+        stats.stages.merge(&part.stats.stages);
+    }
+    stats.stages.merge(&gathered.replica.stages);
+    let mut figures = derived::figures(&stats, &gathered.replica);
+    parts::<Figures>(gathered).chain([&stats.figures]).for_each(|part| figures.merge(part));
+    let keyed = Keyed {
+        reads: stats.reads.bytes,
+        quota_errors: gathered.replica.quota_errors.clone(),
+        ..parts::<Keyed>(gathered).next().cloned().unwrap_or_default()
+    };
+    Recorded { figures, keyed, operations: stats.operations, stages: stats.stages }
 }
 
 pub(super) fn mode(standing: Standing) -> Mode {

@@ -71,6 +71,7 @@ pub(super) use super::per_address::Door;
 use super::per_address::PerAddress;
 use askers::Askers;
 use connection::{Connection, Stage};
+pub(super) use gathering::recorded;
 pub use gathering::{Gathering, Observation};
 use handshakes::Handshakes;
 use identities::Identities;

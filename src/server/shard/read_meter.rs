@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::LENGTH_FIELD_LEN;
-use crate::latency::{Histogram, Namespaces, Tally};
+use crate::latency::{Distribution, Histogram, Namespaces};
 use crate::wire::header::ReplyHeader;
 use crate::wire::op::OpCode;
 
@@ -12,7 +12,7 @@ const STAT_LEN: usize = 68;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadMeter {
-    pub(super) bytes: Namespaces<Tally>,
+    pub(super) bytes: Namespaces<Distribution>,
     waits: Option<Histogram>,
     /// The latest wait time and the number of reads that waited this long. Reads that arrive together are recorded
     /// together.
@@ -32,9 +32,9 @@ impl ReadMeter {
             _ => return,
         };
         if let Some(path) = split_len(request).and_then(|(len, rest)| rest.get(..len))
-            && let Some(tally) = self.bytes.of_path(path)
+            && let Some(bytes) = self.bytes.of_path(path)
         {
-            tally.record((path.len() + len) as u64);
+            bytes.record((path.len() + len) as u64);
         }
     }
 
@@ -48,7 +48,7 @@ impl ReadMeter {
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
-        self.bytes.merge(&other.bytes, Tally::merge);
+        self.bytes.merge(&other.bytes, Distribution::merge);
         if other.latest_wait.1 > 0 {
             self.waits.get_or_insert_default().merge(&other.waits(0));
         }

@@ -1,0 +1,40 @@
+//! The metrics as Prometheus reads them: Apache's families under Apache's names, and our own as `zoo_*`.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `family` | Prometheus's data model |
+//! | `apache` | Apache's families |
+//! | `window` | the values of ten minutes ago, for the quantiles of Apache's summaries |
+//! | `own` | the `zoo_*` and `process_*` families |
+//! | `histogram` | converts latencies to classic and native histograms |
+//! | `text`, `protobuf` | the two exposition formats |
+//! | `format` | chooses between them |
+
+mod apache;
+mod family;
+mod format;
+mod histogram;
+mod own;
+mod protobuf;
+mod text;
+mod window;
+
+pub use family::Family;
+pub use format::Format;
+pub use own::{Disk, Facts, Learner, Process, Progress, Voting};
+pub use window::Window;
+
+use super::Status;
+use crate::time::Instant;
+
+/// All families, sorted by name. Counters must not decrease, so call
+/// [`undo_resets`](super::status::MonitorStatus::undo_resets) first.
+pub fn families(status: &Status, facts: &Facts, window: &Window, now: Instant) -> Vec<Family> {
+    let mut families = apache::families(status, facts.role(), window.start(now));
+    families.extend(own::families(status, facts));
+    families.sort_unstable_by_key(|family| family.name);
+    families
+}
+
+#[cfg(test)]
+mod tests;

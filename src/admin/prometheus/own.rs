@@ -1,0 +1,203 @@
+//! The families that Apache's server lacks (`zoo_*`), and those of the process. They follow Prometheus's naming rules.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::family::{Family, Kind, Series, Value};
+use crate::admin::figures::Counter;
+use crate::admin::status::{Mode, MonitorStatus, Status};
+use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
+use crate::ids::ServerId;
+use crate::latency::{Histogram, Stage};
+use crate::time::WallTime;
+
+/// Maximum number of learners with series of their own. Unknown servers choose their own ids.
+const LEARNERS_MAX: usize = 64;
+
+/// The data for a scrape in addition to [`Status`].
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// `None` while the server is starting.
+    pub progress: Option<Progress>,
+    /// `None` if the `process_*` families are disabled.
+    pub process: Option<Process>,
+    /// The file systems of the data and the log.
+    pub disks: Vec<Disk>,
+    /// The lowest limit on the process's memory, in bytes.
+    pub memory_limit: Option<u64>,
+}
+
+/// The state of a server that has started.
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    /// `None` during an election.
+    pub role: Option<Mode>,
+    /// Whether the server accepts clients.
+    pub is_serving: bool,
+    /// Transactions since startup.
+    pub transactions: u64,
+    /// Snapshots since startup.
+    pub snapshots: u64,
+    /// `None` for a standalone server.
+    pub voting: Option<Voting>,
+}
+
+/// The state of an ensemble member.
+#[derive(Clone, Debug, Default)]
+pub struct Voting {
+    /// The epoch of its present or last leader.
+    pub epoch: u32,
+    /// Its present leader.
+    pub leader: Option<ServerId>,
+    /// The number of members that vote.
+    pub voters: u64,
+    /// On the leader: proposals that wait for a quorum.
+    pub outstanding_proposals: u64,
+    /// On the leader: its learners.
+    pub learners: BTreeMap<ServerId, Learner>,
+}
+
+/// A learner as its leader sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Learner {
+    /// Whether it has finished synchronizing.
+    pub is_synced: bool,
+    /// Proposals that it has not acknowledged. `None` for an observer, which acknowledges none.
+    pub lag: Option<u64>,
+}
+
+/// The resources of the process.
+#[derive(Clone, Copy, Debug)]
+pub struct Process {
+    /// When it started.
+    pub started: WallTime,
+    /// User and system time of all its threads.
+    pub cpu_time: Duration,
+    /// Its address space, in bytes.
+    pub virtual_bytes: Option<u64>,
+    /// Its resident memory, in bytes.
+    pub resident_bytes: Option<u64>,
+}
+
+/// The file system of one directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Disk {
+    /// `data` or `log`.
+    pub directory: &'static str,
+    /// Bytes that an unprivileged user can still write.
+    pub available_bytes: u64,
+    /// The size of the file system.
+    pub size_bytes: u64,
+}
+
+impl Facts {
+    /// `None` during startup and elections.
+    pub(super) fn role(&self) -> Option<Mode> {
+        self.progress.as_ref()?.role
+    }
+}
+
+const fn gauge(name: &'static str, help: &'static str) -> Family {
+    Family::new(Kind::Gauge, name, help)
+}
+
+const fn counter(name: &'static str, help: &'static str) -> Family {
+    Family::new(Kind::Counter, name, help)
+}
+
+pub(super) fn families(status: &Status, facts: &Facts) -> Vec<Family> {
+    let mut families = Vec::from(of_identity(facts));
+    families.extend(of_requests(&status.monitor));
+    families.extend(of_resources(facts));
+    if let Some(progress) = &facts.progress {
+        families.extend(of_progress(status, progress));
+        families.extend(progress.voting.iter().flat_map(of_member));
+    }
+    if let Some(process) = &facts.process {
+        families.extend(of_process(process, &status.monitor));
+    }
+    families
+}
+
+fn of_identity(facts: &Facts) -> [Family; 3] {
+    let labels = vec![("version", VERSION.to_owned()), ("zookeeper_version", ZOOKEEPER_VERSION.to_owned())];
+    let build = gauge("zoo_build_info", "Always 1. The labels give this version and the compatible ZooKeeper version.");
+    let role = facts.progress.as_ref().map_or("starting", |progress| progress.role.map_or("looking", Mode::name));
+    let modes = [Mode::Standalone, Mode::Leader, Mode::Follower, Mode::Observer, Mode::ReadOnly];
+    let roles = ["starting", "looking"].into_iter().chain(modes.map(Mode::name));
+    [
+        Family { series: vec![Series { labels, value: Value::Number(1.0) }], ..build },
+        gauge("zoo_role", "1 for the present role, 0 for the others.").by("role", roles.map(|it| (it, it == role))),
+        gauge("zoo_serving", "1 if the server accepts clients.")
+            .with(facts.progress.as_ref().is_some_and(|progress| progress.is_serving)),
+    ]
+}
+
+fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
+    // Several unassigned opcodes share the name `unknown`.
+    let mut operations = BTreeMap::<_, Histogram>::new();
+    for (name, latencies) in monitor.operations.iter() {
+        operations.entry(name).and_modify(|known| known.merge(latencies)).or_insert_with(|| latencies.clone());
+    }
+    let stages = Stage::ALL.iter().filter_map(|&stage| Some((stage.name(), monitor.stages.get(stage)?)));
+    let histogram = |name, help| Family::new(Kind::Histogram, name, help);
+    [
+        counter("zoo_requests_total", "Client requests that this server answered.")
+            .by("operation", operations.iter().map(|(name, latencies)| (name, latencies.tally().count))),
+        histogram("zoo_request_duration_seconds", "Time from reading a request to writing its response.")
+            .by("operation", &operations),
+        histogram("zoo_stage_duration_seconds", "Time in each stage of a request.").by("stage", stages),
+    ]
+}
+
+fn of_resources(facts: &Facts) -> impl Iterator<Item = Family> {
+    let disks = [
+        gauge("zoo_disk_available_bytes", "Free space on the file system of the data or the log.")
+            .by("directory", facts.disks.iter().map(|disk| (disk.directory, disk.available_bytes))),
+        gauge("zoo_disk_size_bytes", "Size of the file system of the data or the log.")
+            .by("directory", facts.disks.iter().map(|disk| (disk.directory, disk.size_bytes))),
+    ];
+    let memory = gauge("zoo_memory_limit_bytes", "The lowest memory limit of the machine, control groups and ulimit.");
+    disks.into_iter().chain(facts.memory_limit.map(|bytes| memory.with(bytes)))
+}
+
+fn of_progress(status: &Status, progress: &Progress) -> [Family; 5] {
+    [
+        gauge("zoo_server_id", "The server's myid.").with(status.about.conf.server_id as f64),
+        gauge("zoo_zxid", "The last applied transaction: epoch * 2^32 + counter.").with(status.server.zxid.0 as f64),
+        counter("zoo_transactions_total", "Transactions that this server created or applied.")
+            .with(progress.transactions),
+        counter("zoo_snapshots_total", "Snapshots that this server wrote.").with(progress.snapshots),
+        counter("zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms, including a present one.")
+            .with(status.monitor.figures.counter(Counter::SlowSyncs).unwrap_or(0)),
+    ]
+}
+
+fn of_member(voting: &Voting) -> impl Iterator<Item = Family> {
+    let learners = || voting.learners.iter().take(LEARNERS_MAX).map(|(server, learner)| (server.0, learner));
+    let families = [
+        gauge("zoo_epoch", "The epoch of this member's present or last leader.").with(u64::from(voting.epoch)),
+        gauge("zoo_voters", "Members that vote. Unlike quorum_size, it exists during elections.").with(voting.voters),
+        gauge("zoo_outstanding_proposals", "Proposals that wait for a quorum.").with(voting.outstanding_proposals),
+        gauge("zoo_learner_synced", "1 if a connected learner has finished synchronizing. Only on the leader.")
+            .by("learner", learners().map(|(id, learner)| (id, learner.is_synced))),
+        gauge("zoo_learner_lag_transactions", "Proposals that a follower has not acknowledged. Only on the leader.")
+            .by("learner", learners().filter_map(|(id, learner)| Some((id, learner.lag?)))),
+    ];
+    let leader = gauge("zoo_leader_id", "The myid of this member's leader.");
+    families.into_iter().chain(voting.leader.map(|server| leader.with(server.0 as f64)))
+}
+
+fn of_process(process: &Process, monitor: &MonitorStatus) -> impl Iterator<Item = Family> {
+    let times = [
+        counter("process_cpu_seconds_total", "User and system CPU time.").with(process.cpu_time.as_secs_f64()),
+        gauge("process_start_time_seconds", "Start time since the Unix epoch.").with(process.started.0 as f64 / 1e3),
+    ];
+    let sizes = [
+        (gauge("process_open_fds", "Open file descriptors."), monitor.open_files),
+        (gauge("process_max_fds", "The limit on open file descriptors."), monitor.open_files_max),
+        (gauge("process_virtual_memory_bytes", "Size of the address space."), process.virtual_bytes),
+        (gauge("process_resident_memory_bytes", "Resident memory."), process.resident_bytes),
+    ];
+    times.into_iter().chain(sizes.into_iter().filter_map(|(family, size)| Some(family.with(size?))))
+}

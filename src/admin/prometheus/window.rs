@@ -1,0 +1,74 @@
+//! The sliding window of the quantiles in Apache's summaries.
+//!
+//! The threads that record values know nothing about windows. Instead, a copy of all summaries is kept every two
+//! minutes, and a quantile comes from the difference between the present values and the oldest copy. As in Apache's
+//! server (`TimeWindowQuantiles`), the window is therefore between eight and ten minutes long.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::admin::Status;
+use crate::admin::catalog::{self, Value};
+use crate::latency::Distribution;
+use crate::time::Instant;
+
+const LENGTH: Duration = Duration::from_mins(10);
+
+/// Earlier copies of all summaries.
+#[derive(Debug)]
+pub struct Window {
+    /// Oldest first.
+    older: VecDeque<Checkpoint>,
+    newest: Checkpoint,
+}
+
+/// The non-empty summaries at one moment, by name and key.
+#[derive(Debug)]
+pub(super) struct Checkpoint {
+    at: Instant,
+    summaries: BTreeMap<(&'static str, Option<String>), Distribution>,
+}
+
+impl Window {
+    /// How often the owner must call [`Window::advance`].
+    pub const STEP: Duration = Duration::from_mins(2);
+
+    /// The window of a server that starts at `now`.
+    pub const fn new(now: Instant) -> Self {
+        Self { older: VecDeque::new(), newest: Checkpoint { at: now, summaries: BTreeMap::new() } }
+    }
+
+    /// Keeps a copy of the summaries in `status`, and drops the copies that have left the window.
+    pub fn advance(&mut self, status: &Status, now: Instant) {
+        let mut summaries = BTreeMap::new();
+        for metric in catalog::of_process(status) {
+            for (key, value) in metric.values {
+                let values = match value {
+                    Value::Summary(values, _) => values.clone(),
+                    Value::Latency(values) => values.into(),
+                    Value::Integer(_) | Value::Fraction(..) => continue,
+                };
+                if values.tally().count > 0 {
+                    summaries.insert((metric.name, key), values);
+                }
+            }
+        }
+        self.older.push_back(std::mem::replace(&mut self.newest, Checkpoint { at: now, summaries }));
+        self.older.retain(|checkpoint| checkpoint.is_in_window(now));
+    }
+
+    /// The summaries at the start of the window.
+    pub(super) fn start(&self, now: Instant) -> &Checkpoint {
+        self.older.iter().find(|checkpoint| checkpoint.is_in_window(now)).unwrap_or(&self.newest)
+    }
+}
+
+impl Checkpoint {
+    fn is_in_window(&self, now: Instant) -> bool {
+        now.since(self.at) < LENGTH
+    }
+
+    pub(super) fn get(&self, name: &'static str, key: Option<&str>) -> Option<&Distribution> {
+        self.summaries.get(&(name, key.map(str::to_owned)))
+    }
+}

@@ -1,0 +1,28 @@
+//! The measurements that `srst` resets.
+
+use super::figures::Figures;
+use super::keyed::Keyed;
+use crate::latency::{Operations, Stages};
+
+/// The measurements of all threads during some period.
+#[derive(Clone, Debug, Default)]
+pub struct Recorded {
+    /// Counters, summaries and latencies.
+    pub figures: Figures,
+    /// Metrics per namespace and per learner, without quotas.
+    pub keyed: Keyed,
+    /// Latencies by operation.
+    pub operations: Operations,
+    /// Latencies by stage.
+    pub stages: Stages,
+}
+
+impl Recorded {
+    /// Adds the measurements of an earlier period.
+    pub fn add_earlier(&mut self, earlier: &Self) {
+        self.figures.merge(&earlier.figures);
+        self.keyed.add_earlier(&earlier.keyed);
+        self.operations.merge(&earlier.operations);
+        self.stages.merge(&earlier.stages);
+    }
+}
