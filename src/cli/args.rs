@@ -6,6 +6,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench::BenchArgs;
 use super::client_tls::TlsArgs;
+use super::dashboard::DashboardCommand;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
 use crate::ids::Zxid;
@@ -98,6 +99,9 @@ pub(super) enum Command {
     /// Inspect and verify snapshots.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Print a Grafana dashboard or Prometheus alert rules.
+    #[command(subcommand)]
+    Dashboard(DashboardCommand),
 }
 
 const STATUS_AFTER_HELP: &str = "\

@@ -32,6 +32,8 @@ pub struct HttpConfig {
     pub admin: Option<AdminConfig>,
     /// `metricsProvider.httpHost` and `metricsProvider.httpPort`, if the Prometheus provider is selected.
     pub metrics: Option<Listen>,
+    /// `metricsProvider.exportJvmInfo`.
+    pub exports_process: bool,
     /// `admin.commandURL`, with a leading slash and no trailing one.
     pub command_path: String,
     /// `admin.idleTimeout`.
@@ -69,6 +71,7 @@ impl HttpConfig {
         Ok(Self {
             admin,
             metrics: metrics(settings)?,
+            exports_process: settings.flag("metricsProvider.exportJvmInfo", true),
             command_path: command_path(settings)?,
             idle_timeout,
             is_snapshot_enabled: settings.flag("admin.snapshot.enabled", true),

@@ -8,6 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
 use super::commands::state::State as CommandState;
+use super::exporter::Exporter;
 use super::options::Options;
 use crate::admin::figures::{Counter, Figures, Measure};
 use crate::admin::{self, Word};
@@ -35,6 +36,7 @@ const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Context {
     /// The connections that wait to begin a TLS handshake.
     pub(super) handshakes: Queue<()>,
+    pub(super) exporter: Exporter,
     pub(super) options: Options,
     pub(super) budget: Budget,
     pub(super) commands: CommandState,
@@ -51,6 +53,7 @@ impl Context {
     pub(super) fn new(options: Options) -> Self {
         Self {
             handshakes: Queue::default(),
+            exporter: Exporter::new(options.exports_process),
             options,
             budget: Budget::default(),
             commands: CommandState::default(),

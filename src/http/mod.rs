@@ -14,6 +14,7 @@
 //! | `commands/` | Apache's admin commands |
 //! | `restorer` | the interface through which `restore` replaces the server's data |
 //! | `context` | the state that handlers share, including paced access to the server's status |
+//! | `metrics`, `exporter` | `/metrics`: the handler, and the data for a scrape |
 //! | `exchange` | requests and responses |
 //! | `budget` | limits the memory of unsent responses |
 
@@ -23,7 +24,9 @@ mod commands;
 mod connections;
 mod context;
 mod exchange;
+mod exporter;
 mod health;
+mod metrics;
 pub mod options;
 mod restorer;
 mod routes;

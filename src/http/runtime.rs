@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use super::accept::{self, Port};
 use super::context::Context;
 pub use super::exchange::Interface;
+use super::metrics;
 use super::options::{Options, Transport};
 use super::restorer::Restorer;
 use crate::rt::limits;
@@ -82,6 +83,7 @@ impl HttpServer {
             let port = Port { interface, listener: tokio::net::TcpListener::from_std(socket)?, transport };
             runtime.spawn(accept::run(port, context.clone()));
         }
+        runtime.spawn(metrics::slide_window(context.clone()));
         let (stop, stopped) = oneshot::channel();
         let thread = limits::spawn_thread("zoo-http", None, move || run(runtime, stopped))?;
         Ok(Some(Self { context, admin_url, metrics_address, running: Some((thread, stop)) }))

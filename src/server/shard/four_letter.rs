@@ -22,7 +22,6 @@ use crate::time::{Instant, WallTime};
 
 use super::connection::{Connection, Queued, Stage};
 use super::gathering::{Gathering, ShardPart, mode};
-use super::stats::ShardStats;
 use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
@@ -152,12 +151,8 @@ impl State {
     }
 
     fn part(&mut self, options: &ShardOptions, question: Question, watched: WatchList) -> Part {
-        match question {
-            Question::ResetStats => self.stats = ShardStats::default(),
-            Question::ResetConnections => {
-                self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
-            }
-            Question::Stats | Question::Connections | Question::Sessions | Question::Watches => {}
+        if question == Question::ResetConnections {
+            self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
         }
         let (now, wall) = (clock::now(), clock::wall());
         let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
@@ -171,7 +166,7 @@ impl State {
             Vec::new()
         };
         Part(Arc::new(ShardPart {
-            stats: self.stats.clone(),
+            stats: if question == Question::ResetStats { std::mem::take(&mut self.stats) } else { self.stats.clone() },
             outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
             watches: self.watches.len() as u64,
             connections,

@@ -74,6 +74,7 @@ use super::per_address::PerAddress;
 use super::vitals::Vitals;
 use askers::Askers;
 use connection::{Connection, Stage};
+pub(super) use gathering::recorded;
 pub use gathering::{Gathering, Observation};
 use handshakes::Handshakes;
 use identities::Identities;
