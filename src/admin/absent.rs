@@ -1,14 +1,14 @@
 //! Apache metrics for components that this server does not have. Dashboards and checks expect the names, so they are
 //! reported as zero.
 
-/// Counters and gauges.
+/// Gauges.
+pub(super) const GAUGES: &[&str] = &["non_mtls_local_conn_count", "non_mtls_remote_conn_count"];
+
+/// Counters.
 pub(super) const COUNTERS: &[&str] = &[
     "add_dead_watcher_stall_time",
     "dead_watchers_cleared",
     "dead_watchers_queued",
-    "insecure_admin_count",
-    "non_mtls_local_conn_count",
-    "non_mtls_remote_conn_count",
     "quit_leading_due_to_disloyal_voter",
     "request_throttle_wait_count",
     "requests_not_forwarded_to_commit_processor",
@@ -16,11 +16,7 @@ pub(super) const COUNTERS: &[&str] = &[
     "response_packet_cache_misses",
     "response_packet_get_children_cache_hits",
     "response_packet_get_children_cache_misses",
-    "restore_error_count",
-    "restore_rate_limited_count",
     "skip_learner_request_to_next_processor_count",
-    "snapshot_error_count",
-    "snapshot_rate_limited_count",
     "stale_requests",
     "stale_requests_dropped",
     "throttled_ops",
@@ -39,7 +35,6 @@ pub(super) const SUMMARIES: &[&str] = &[
     "reads_after_write_in_session_queue",
     "reads_issued_from_session_queue",
     "requests_in_session_queue",
-    "restore_time",
     "session_queues_drained",
     "socket_closing_time",
     "time_waiting_empty_pool_in_commit_processor_read_ms",

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 pub use crate::latency::Tally;
-use crate::latency::{Histogram, Milestone, names};
+use crate::latency::{Distribution, Histogram, Milestone, names};
 
 names! {
     /// Counters, which only increase until `srst` resets them.
@@ -76,6 +76,16 @@ names! {
         OtherEnsembleNamed = "ensemble_auth_fail",
         /// Clients whose ensemble name was not checked.
         EnsembleNotCompared = "ensemble_auth_skip",
+        /// Plain connections to an admin port that also accepts TLS.
+        InsecureAdmin = "insecure_admin_count",
+        /// `snapshot` commands that failed.
+        SnapshotErrors = "snapshot_error_count",
+        /// `snapshot` commands that came too soon after the previous one.
+        SnapshotsRateLimited = "snapshot_rate_limited_count",
+        /// `restore` commands that failed.
+        RestoreErrors = "restore_error_count",
+        /// `restore` commands that came too soon after the previous one.
+        RestoresRateLimited = "restore_rate_limited_count",
     }
 }
 
@@ -130,6 +140,8 @@ names! {
         ProposalTime = "proposal_process_time",
         /// One transaction's share of a log write and sync, microseconds.
         SyncProcessTime = "sync_process_time",
+        /// One `restore` command, microseconds.
+        RestoreTime = "restore_time",
     }
 }
 
@@ -151,6 +163,7 @@ impl Measure {
                 | Self::PrepTime
                 | Self::ProposalTime
                 | Self::SyncProcessTime
+                | Self::RestoreTime
         )
     }
 }
@@ -214,11 +227,17 @@ impl Latency {
 ///
 /// A metric exists once it is declared or recorded. Other metrics are not reported, because an unmeasured zero would be
 /// misleading.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Figures {
     counters: [Option<u64>; Counter::ALL.len()],
-    measures: [Option<Tally>; Measure::ALL.len()],
+    measures: [Option<Distribution>; Measure::ALL.len()],
     latencies: [Option<Histogram>; Latency::ALL.len()],
+}
+
+impl Default for Figures {
+    fn default() -> Self {
+        Self { counters: [None; _], measures: [const { None }; _], latencies: [const { None }; _] }
+    }
 }
 
 impl Figures {
@@ -226,7 +245,7 @@ impl Figures {
     pub fn of(counters: &[Counter], measures: &[Measure], latencies: &[Latency]) -> Self {
         let mut figures = Self::default();
         counters.iter().for_each(|&counter| figures.counters[counter as usize] = Some(0));
-        measures.iter().for_each(|&measure| figures.measures[measure as usize] = Some(Tally::default()));
+        measures.iter().for_each(|&measure| figures.measures[measure as usize] = Some(Distribution::default()));
         latencies.iter().for_each(|&latency| figures.latencies[latency as usize] = Some(Histogram::default()));
         figures
     }
@@ -247,7 +266,7 @@ impl Figures {
     }
 
     /// Merges recorded values into a summary.
-    pub fn add_tally(&mut self, measure: Measure, values: &Tally) {
+    pub fn add_values(&mut self, measure: Measure, values: &Distribution) {
         self.measures[measure as usize].get_or_insert_default().merge(values);
     }
 
@@ -285,7 +304,7 @@ impl Figures {
     /// Resets all values (`srst`). The metrics stay declared.
     pub fn reset(&mut self) {
         self.counters.iter_mut().flatten().for_each(|count| *count = 0);
-        self.measures.iter_mut().flatten().for_each(|tally| *tally = Tally::default());
+        self.measures.iter_mut().flatten().for_each(|values| *values = Distribution::default());
         self.latencies.iter_mut().flatten().for_each(Histogram::reset);
     }
 
@@ -294,8 +313,13 @@ impl Figures {
         self.counters[counter as usize]
     }
 
-    /// A summary's values. `None` if it was never declared or recorded.
+    /// A summary's count, sum, minimum and maximum. `None` if it was never declared or recorded.
     pub fn measure(&self, measure: Measure) -> Option<&Tally> {
+        self.distribution(measure).map(Distribution::tally)
+    }
+
+    /// Like `measure`, with quantiles.
+    pub fn distribution(&self, measure: Measure) -> Option<&Distribution> {
         self.measures[measure as usize].as_ref()
     }
 

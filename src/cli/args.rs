@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench::BenchArgs;
+use super::client_tls::TlsArgs;
+use super::dashboard::DashboardCommand;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
 use crate::ids::Zxid;
@@ -16,6 +18,7 @@ Examples:
   zoo-server run 2181 /var/lib/zoo          client port and data folder, as ZooKeeperServerMain takes them
   zoo-server run -D clientPort=0 --check    print the effective configuration and exit
   zoo-server shell -server localhost:2181 ls /
+  zoo-server status zk1,zk2,zk3             roles and health of an ensemble
   zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
   zoo-server log verify data                check the transaction log for damage and gaps
 
@@ -23,7 +26,8 @@ Exit codes:
   0  success, or clean shutdown
   1  failure at runtime, or a command found a problem
   2  invalid command line or configuration
-  3  the data folder cannot be used";
+  3  the data folder cannot be used; for `status`, no quorum or no response
+  4  the admin port cannot be opened";
 
 /// By default only problems are logged, plus startup and shutdown. An ensemble member also logs each new leader and the
 /// reason for each election.
@@ -45,7 +49,7 @@ pub(super) struct Cli {
 #[derive(Args, Clone, Debug)]
 pub(super) struct LogArgs {
     /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,storage=debug`. The targets are
-    /// server, ensemble, storage, import and client.
+    /// server, ensemble, storage, import, client and http.
     #[arg(
         long,
         global = true,
@@ -81,6 +85,8 @@ pub(super) enum Command {
     Run(RunArgs),
     /// Interactive shell with zkCli's commands.
     Shell(ShellArgs),
+    /// Show whether a server or an ensemble is healthy. Also works with Apache ZooKeeper.
+    Status(StatusArgs),
     /// Measure the throughput and latency of any ZooKeeper server.
     Bench(Box<BenchArgs>),
     /// Import the data of an Apache ZooKeeper server. `run` does this automatically at the first start.
@@ -93,6 +99,42 @@ pub(super) enum Command {
     /// Inspect and verify snapshots.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Print a Grafana dashboard or Prometheus alert rules.
+    #[command(subcommand)]
+    Dashboard(DashboardCommand),
+}
+
+const STATUS_AFTER_HELP: &str = "\
+Examples:
+  zoo-server status                                the server on this machine
+  zoo-server status zk1:2181,zk2:2181,zk3:2181     a connect string
+  zoo-server status zk1:8080,zk2:8080,zk3:8080     admin ports, which also tell why a server does not serve
+  zoo-server status --json zk1,zk2,zk3 | jq -r .verdict
+
+Exit codes:
+  0  healthy
+  1  degraded: clients are served, but a server is down, not ready or has a warning
+  2  invalid command line
+  3  unavailable: there is no quorum, or no server responds";
+
+/// Options of `status`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = STATUS_AFTER_HELP)]
+pub(super) struct StatusArgs {
+    /// Client ports or admin ports; the default port is 2181. Default: 127.0.0.1:8080, or else 127.0.0.1:2181.
+    #[arg(value_name = "HOST:PORT,...")]
+    pub(super) servers: Vec<String>,
+
+    /// Print one JSON object instead of a table.
+    #[arg(long)]
+    pub(super) json: bool,
+
+    /// How long to wait for all servers, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) timeout: u32,
+
+    #[command(flatten)]
+    pub(super) tls: TlsArgs,
 }
 
 /// Subcommands of `log`.

@@ -5,6 +5,7 @@ mod args;
 mod bench;
 mod client_tls;
 mod configure;
+mod dashboard;
 mod describe;
 mod failure;
 mod folder;
@@ -16,7 +17,9 @@ mod run;
 mod setting;
 pub mod shell;
 mod snapshot;
+mod status;
 mod summary;
+mod supervisor;
 mod takeover;
 
 use std::process::ExitCode;
@@ -46,9 +49,11 @@ pub fn main() -> ExitCode {
     let code = match cli.command.unwrap_or_else(|| Command::Run(RunArgs::default())) {
         Command::Run(args) => run::run(&args),
         Command::Shell(args) => shell::run(&args),
+        Command::Status(args) => status::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
+        Command::Dashboard(command) => dashboard::run(command),
         Command::Log(command) => log::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),
     };

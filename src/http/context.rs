@@ -1,6 +1,5 @@
 //! The state that all handlers share.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,12 +7,18 @@ use tokio::sync::Mutex as Queue;
 use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
+use super::commands::state::State as CommandState;
 use super::console::Console;
+use super::exporter::Exporter;
 use super::options::Options;
-use crate::admin::Word;
+use crate::admin::figures::{Counter, Figures, Measure};
+use crate::admin::{self, Word};
 use crate::rt::clock;
 use crate::server::Observation;
 use crate::server::inspector::{Inspector, Unavailable};
+
+/// How long a query may wait for earlier ones.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the server may take to report its status.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,32 +30,58 @@ const PAUSE_FACTOR: u32 = 4;
 /// The longest such pause. On a busy server, a query spends most of its time waiting and costs little.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// The longest pause after a listing, which can keep the shards busy for most of its duration.
+const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// See the module documentation.
 pub(super) struct Context {
+    /// The connections that wait to begin a TLS handshake.
+    pub(super) handshakes: Queue<()>,
+    pub(super) exporter: Exporter,
     pub(super) options: Options,
     pub(super) budget: Budget,
     pub(super) console: Console,
-    /// Plain connections to an admin port that also accepts TLS (`insecure_admin_count`).
-    pub(super) insecure_connections: AtomicU64,
+    pub(super) commands: CommandState,
+    /// The metrics of the HTTP interfaces, which the server includes in its own.
+    figures: Arc<Mutex<Figures>>,
     inspector: Mutex<Option<Inspector>>,
-    /// One queue for each kind of query, so that expensive queries do not delay health checks.
+    /// One queue for each kind of query, so that a flood of one kind does not delay the others.
     queues: Mutex<Vec<(Word, Arc<Queue<()>>)>>,
+    /// A second queue for all listings, so that only one at a time takes memory and a worker thread.
+    listings: Arc<Queue<()>>,
 }
 
 impl Context {
     pub(super) fn new(options: Options) -> Self {
         Self {
+            handshakes: Queue::default(),
+            exporter: Exporter::new(options.exports_process),
             options,
             budget: Budget::default(),
             console: Console::default(),
-            insecure_connections: AtomicU64::new(0),
+            commands: CommandState::default(),
+            figures: Arc::default(),
             inspector: Mutex::default(),
             queues: Mutex::default(),
+            listings: Arc::default(),
         }
     }
 
     pub(super) fn attach(&self, inspector: Inspector) {
+        inspector.include_figures(self.figures.clone());
         *self.inspector.lock().unwrap_or_else(PoisonError::into_inner) = Some(inspector);
+    }
+
+    pub(super) fn detach(&self) {
+        *self.inspector.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    pub(super) fn count(&self, counter: Counter) {
+        self.figures.lock().unwrap_or_else(PoisonError::into_inner).add(counter, 1);
+    }
+
+    pub(super) fn record(&self, measure: Measure, took: Duration) {
+        self.figures.lock().unwrap_or_else(PoisonError::into_inner).record(measure, took.as_micros() as u64);
     }
 
     /// The handle of the server, once it has started.
@@ -67,18 +98,29 @@ impl Context {
         word: Word,
         render: impl FnOnce(Observation) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        let turn = self.queue(word).lock_owned().await;
+        let turn = async {
+            let own = self.queue(word).lock_owned().await;
+            (own, if is_listing(word) { Some(self.listings.clone().lock_owned().await) } else { None })
+        };
+        let turn = timeout(QUEUE_TIMEOUT, turn).await.map_err(|_| Unavailable::Unresponsive)?;
+        let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
         // A separate task keeps the turn even if the client disconnects. Otherwise clients could skip the queue.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;
-            let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX));
+            let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(pause_max));
             let result = match gathering.unwrap_or(Err(Unavailable::Unresponsive)) {
                 Ok(gathering) => {
-                    let worker = tokio::task::spawn_blocking(move || render(gathering.finish()));
-                    worker.await.map_err(|_| Unavailable::Stopping)
+                    let worker = tokio::task::spawn_blocking(move || {
+                        if gathering.is_too_large() {
+                            Err(Unavailable::TooLarge)
+                        } else {
+                            Ok(render(gathering.finish()))
+                        }
+                    });
+                    worker.await.unwrap_or(Err(Unavailable::Stopping))
                 }
                 Err(reason) => Err(reason),
             };
@@ -99,4 +141,10 @@ impl Context {
         queues.push((word, Arc::clone(&queue)));
         queue
     }
+}
+
+/// Whether the response grows with the number of connections, sessions or watches.
+fn is_listing(word: Word) -> bool {
+    let needs = admin::needs(word);
+    needs.connections || needs.sessions || needs.watches
 }

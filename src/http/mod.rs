@@ -10,19 +10,29 @@
 //! | `accept` | accepts connections, with or without TLS, and speaks HTTP on them |
 //! | `connections` | limits the number of connections and closes idle ones |
 //! | `routes` | maps each path to its handler |
+//! | `health` | liveness and readiness probes |
+//! | `commands/` | Apache's admin commands |
+//! | `restorer` | the interface through which `restore` replaces the server's data |
 //! | `context` | the state that handlers share, including paced access to the server's status |
+//! | `metrics`, `exporter` | `/metrics`: the handler, and the data for a scrape |
 //! | `exchange` | requests and responses |
 //! | [`console`] | the web console |
 //! | `budget` | limits the memory of unsent responses |
 
 mod accept;
 mod budget;
+mod commands;
 mod connections;
 pub mod console;
 mod context;
 mod exchange;
+mod exporter;
+mod health;
+mod metrics;
 pub mod options;
+mod restorer;
 mod routes;
 mod runtime;
 
+pub use restorer::Restorer;
 pub use runtime::{HttpServer, Interface, StartError};

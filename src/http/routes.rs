@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
 
+use super::commands;
 use super::console;
 use super::context::Context;
 use super::exchange::{Interface, Peer, Request, Response, empty, error_text};
+use super::health;
+use super::metrics;
 
 /// Handles one request.
 pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Request) -> Response {
@@ -16,7 +19,13 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
     }
     let path = request.uri().path().to_owned();
     match (peer.interface, path.as_str()) {
+        (Interface::Admin, "/health/live") => health::live(context, &request),
+        (Interface::Admin, "/health/ready") => health::ready(context, &request),
+        (_, "/metrics") => metrics::respond(context, request).await,
         (Interface::Metrics, _) => error_text(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics"),
+        (Interface::Admin, path) if let Some(name) = commands::name_in(path, &context.options.command_path) => {
+            commands::respond(context, peer, name, request).await
+        }
         (Interface::Admin, path) if console::owns(path) => console::respond(context, peer, request).await,
         (Interface::Admin, _) => {
             let commands = &context.options.command_path;

@@ -2,17 +2,19 @@
 
 use std::any::Any;
 use std::fmt;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::latency::{Milestones, Namespaces, Stages, Tally};
-use crate::time::Instant;
+use crate::latency::{Distribution, Milestones, Namespaces, Stages};
+use crate::time::{Instant, WallTime};
 use crate::tree::Version;
 use crate::wire::acl::Id;
 use crate::wire::connect::Password;
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
+use crate::zab::LinkId;
 
 use super::batch::Published;
 pub use super::connection_id::ConnectionId;
@@ -147,7 +149,7 @@ pub enum Question {
     Sessions,
     /// The watches, one by one.
     Watches,
-    /// Reset the counters and latencies.
+    /// Reset the counters and latencies. The answer carries their last values.
     ResetStats,
     /// Reset the counters of each connection.
     ResetConnections,
@@ -247,21 +249,43 @@ pub struct ReplicaReport {
     pub ensemble: Option<EnsembleReport>,
 }
 
+/// The part of the replica's state that health checks need.
+#[derive(Clone, Debug, Default)]
+pub struct Condition {
+    /// The ensemble status, or `None` on a standalone server.
+    pub ensemble: Option<EnsembleReport>,
+    /// On a leader: the voters that have synchronized, including itself.
+    pub synced_voters: Option<u64>,
+    /// Whether this member refuses to join its ensemble because the leader lacks its data.
+    pub has_refused: bool,
+    /// Whether the log cannot grow.
+    pub is_disk_full: bool,
+    /// Whether writes that add data are refused for lack of memory.
+    pub is_memory_low: bool,
+}
+
+impl Condition {
+    /// The server's role.
+    pub fn standing(&self) -> Standing {
+        self.ensemble.as_ref().map_or(Standing::Standalone, |ensemble| ensemble.standing)
+    }
+}
+
 /// The lengths of the replica's queues.
 #[derive(Clone, Debug, Default)]
 pub struct QueueReport {
     /// Transactions in each batch that this server created.
-    pub batched: Tally,
+    pub batched: Distribution,
     /// Changes of znodes in those batches.
     pub changes: u64,
     /// How many of those changes wait for their commit.
     pub changes_in_flight: u64,
     /// Requests that a learner took from its shards in each turn.
-    pub forwarded: Tally,
+    pub forwarded: Distribution,
     /// Synchronizations by DIFF or TRUNC in progress, at the start and end of each.
-    pub diffs: Tally,
+    pub diffs: Distribution,
     /// Like `diffs`, for SNAP.
-    pub snapshots: Tally,
+    pub snapshots: Distribution,
 }
 
 /// Running totals. The replica has no clock, so the caller compares these totals to find out what a turn spent its time
@@ -331,6 +355,31 @@ pub struct LearnerReport {
     pub acked: Zxid,
     /// Number of proposals that it has not acknowledged.
     pub lag: u64,
+    /// Number of requests that it has forwarded.
+    pub requests: u64,
+    /// Its connection, unless that is closing.
+    pub link: Option<LinkReport>,
+}
+
+/// A learner's connection to the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkReport {
+    /// The connection.
+    pub id: LinkId,
+    /// The learner's address.
+    pub peer: SocketAddr,
+    /// When the connection was accepted.
+    pub opened: WallTime,
+    /// Packets from the learner.
+    pub received: u64,
+    /// Packets to the learner.
+    pub sent: u64,
+    /// The highest zxid in a packet to the learner.
+    pub last_sent: Zxid,
+    /// Entries in the send queue. The replica does not see that queue, so its shell fills this in.
+    pub queued: u64,
+    /// Bytes in the send queue.
+    pub queued_bytes: u64,
 }
 
 /// A session, for `dump`.

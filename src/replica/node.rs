@@ -8,7 +8,7 @@ use super::event::{Action, Event, LearnerRank, LinkId, Now, Options};
 use super::member::{EnsembleOptions, Member};
 use super::memory::Memory;
 use super::message::{
-    Ask, Gathered, Part, Question, ReplicaReport, ShardBatch, ShardItem, Standing, ToShard, WorkDone,
+    Ask, Condition, Gathered, Part, Question, ReplicaReport, ShardBatch, ShardItem, Standing, ToShard, WorkDone,
 };
 use super::queries::{self, Queries};
 use super::standalone::Standalone;
@@ -129,6 +129,10 @@ impl Replica {
     fn handle_told(&mut self, ask: Ask, part: Part) {
         if let Some(parts) = self.queries.add_part(ask, part, self.core.shards()) {
             let gathered = Gathered { replica: self.report(ask.question), parts };
+            // Queries complete in the order in which the shards saw them. So each sees all of a reset or none of it.
+            if ask.question == Question::ResetStats {
+                queries::reset(&mut self.core);
+            }
             self.core.tell_shard(ask.shard, ToShard::Answer(ask, Arc::new(gathered)));
         }
     }
@@ -136,6 +140,17 @@ impl Replica {
     pub(super) fn report(&self, question: Question) -> ReplicaReport {
         let ensemble = self.member().map(|member| member.report(&self.core));
         ReplicaReport { ensemble, ..queries::report(&self.core, question) }
+    }
+
+    /// The state that health checks need.
+    pub fn condition(&self) -> Condition {
+        Condition {
+            ensemble: self.member().map(|member| member.report(&self.core)),
+            synced_voters: self.member().and_then(Member::synced_voters),
+            has_refused: self.has_refused(),
+            is_disk_full: self.core.room().is_disk_full(),
+            is_memory_low: self.memory.is_short(),
+        }
     }
 
     /// The next thing to do.

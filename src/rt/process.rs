@@ -45,6 +45,16 @@ pub fn give_back_memory() {
     }
 }
 
+/// Keeps the allocator's arenas within a quarter of `address_space` (`ulimit -v`). glibc reserves 64 MiB for each thread
+/// that allocates, so a few helper threads could otherwise use up a small limit.
+pub fn limit_arenas(address_space: u64) {
+    #[cfg(target_env = "gnu")]
+    if let Ok(arenas) = i32::try_from(address_space / 4 / (64 << 20)) {
+        // SAFETY: the call takes no pointer and may be made at any time.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas.max(1)) };
+    }
+}
+
 /// Total size of all files below a folder. Unreadable entries count as 0.
 pub fn folder_bytes(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else {
@@ -60,20 +70,22 @@ pub fn folder_bytes(folder: &Path) -> u64 {
         .sum()
 }
 
-/// The available bytes and the size of the file system that holds `folder`.
-pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
-    let folder = fs::File::open(folder).ok()?;
-    // SAFETY: an all-zero statvfs is valid, the call writes at most its size, and the descriptor is open.
-    let (failed, found) = unsafe {
-        let mut found: libc::statvfs = std::mem::zeroed();
-        (libc::fstatvfs(folder.as_raw_fd(), &raw mut found) != 0, found)
-    };
-    (!failed).then(|| (found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
-}
-
 /// The number of files that this process has open.
 pub fn open_files() -> Option<u64> {
-    Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
+    // Since Linux 6.2, the folder's size is the number of its entries. Listing them takes milliseconds on a busy server.
+    let counted = fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|files| *files > 0);
+    counted.or_else(|| Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64))
+}
+
+/// The bytes that an unprivileged user can still write to a folder's file system, and the size of that file system.
+pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
+    let folder = fs::File::open(folder).ok()?;
+    // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.
+    let found = unsafe {
+        let mut found: libc::statvfs = std::mem::zeroed();
+        (libc::fstatvfs(folder.as_raw_fd(), &raw mut found) == 0).then_some(found)
+    }?;
+    Some((found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
 }
 
 /// The resident memory of this process and its memory limit, both in bytes.

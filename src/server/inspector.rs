@@ -2,8 +2,8 @@
 
 mod console;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -11,6 +11,10 @@ use tokio::sync::oneshot;
 pub use self::console::ClientPort;
 use super::shard::{Gathering, SharedCounts, ToShardInbox};
 use crate::admin::Word;
+use crate::admin::figures::Figures;
+use crate::admin::health::{Health, State};
+use crate::ids::Zxid;
+use crate::rt::clock;
 use crate::rt::inbox::{Sender, TrySendError};
 
 /// A handle that asks a running server for its status. Cheap to clone.
@@ -32,11 +36,29 @@ pub enum Unavailable {
     /// The server is shutting down or has stopped.
     #[error("the server is shutting down")]
     Stopping,
+    /// See [`Gathering::is_too_large`].
+    #[error("the response would not fit in memory")]
+    TooLarge,
 }
 
 impl Inspector {
     pub(super) const fn new(shards: Arc<[Sender<ToShardInbox>]>, shared: Arc<SharedCounts>) -> Self {
         Self { shards, shared }
+    }
+
+    /// The server's health. This costs the server's threads nothing, and does not wait for them.
+    pub fn health(&self) -> Health {
+        let shared = &self.shared;
+        // Read the clock first. A delay of this thread must not make the lease or the server's threads look late.
+        let now = clock::now();
+        let health = shared.vitals.health(shared.lease.until(), now);
+        let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shards[0].is_closed();
+        Health {
+            state: if is_stopping { State::Stopping } else { health.state },
+            zxid: Some(Zxid(shared.newest.load(Ordering::Relaxed))),
+            connections: Some(shared.connections()),
+            ..health
+        }
     }
 
     /// Collects the data that the four-letter command `word` needs, and performs its side effect (`srst`, `crst`).
@@ -56,6 +78,11 @@ impl Inspector {
             Err(TrySendError::Full(_)) => Err(Unavailable::Unresponsive),
             Err(TrySendError::Closed(_)) => Err(Unavailable::Stopping),
         }
+    }
+
+    /// Adds the metrics of the HTTP interfaces to every later `mntr`. Only the first call has an effect.
+    pub fn include_figures(&self, figures: Arc<Mutex<Figures>>) {
+        self.shared.http_figures.get_or_init(|| figures);
     }
 
     /// Sets the mask that `gtmk` reports. It has no other effect.

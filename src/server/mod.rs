@@ -7,6 +7,7 @@
 //! | `options` | the startup options, which `config` fills |
 //! | `storage_folder` | opens, locks and recovers the data directory |
 //! | `takeover` | imports and exports Apache's data |
+//! | [`backup`], [`restore`] | the tree as one of Apache's snapshot files, for the admin commands |
 //! | `shard/` | one executor's share of the clients |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
@@ -18,11 +19,13 @@
 //! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | `disk_watch` | warnings about a slow or hanging disk |
+//! | `vitals` | signs of life of the threads, for health checks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
 mod backlog;
+pub mod backup;
 mod disk_watch;
 pub mod embedded;
 pub mod inspector;
@@ -35,10 +38,12 @@ pub mod options;
 mod peers;
 mod per_address;
 mod replica_shell;
+pub mod restore;
 mod shard;
 mod storage_folder;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
+mod vitals;
 
 pub use shard::{Findings, Gathering, Observation, Reading, Survey};

@@ -156,7 +156,7 @@ impl Row {
             "address": connection.map(|connection| connection.peer.to_string()),
             "requests": connection.map(|connection| connection.received),
             "queued": connection.map(|connection| connection.queued),
-            "established": session.map(|session| session.established.0),
+            "established": connection.map(|connection| connection.accepted.0),
             "timeoutMs": session.map(|session| session.timeout_ms),
             "lastOperation": session.and_then(|session| session.last_op?.name()),
             "latencyMaxUs": session.map(|session| session.latency.max()),

@@ -14,6 +14,7 @@ use super::report::{Learner, Report, Role};
 use super::sampler;
 use super::state::lock;
 use super::verdict::Verdict;
+use crate::admin::health::{Health, State};
 use crate::admin::version::VERSION;
 use crate::http::context::Context;
 use crate::http::exchange::{JSON, Request, parameter, whole};
@@ -113,7 +114,9 @@ async fn members(
 fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     let reading = &sample.reading;
     let ensemble = reading.ensemble.as_ref().map(|(report, _)| report);
+    let health = context.inspector()?.health();
     let role = match reading.standing {
+        Standing::Looking if health.state == State::Synchronizing => Role::Syncing,
         Standing::Standalone => Role::Standalone,
         Standing::Looking => Role::Looking,
         Standing::ReadOnly => Role::ReadOnly,
@@ -125,7 +128,7 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     Ok(Report {
         role,
         version: Some(format!("zoo-server {VERSION}")),
-        zxid: Some(context.inspector()?.newest_zxid()),
+        zxid: health.zxid,
         connections: Some(reading.connections),
         znodes: Some(reading.znodes),
         id: Some(reading.id),
@@ -134,9 +137,16 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
         uptime_ms: Some(clock::now().since(reading.about.started).as_millis() as u64),
         disk: sample.disk,
         is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),
-        has_diverged: ensemble.is_some_and(|report| report.digest_mismatches > 0),
+        warnings: warnings(health),
         learners: ensemble.filter(|_| role == Role::Leader).map(|report| report.learners.iter().map(learner).collect()),
     })
+}
+
+/// The problems that the health checks know, and that the role does not show.
+fn warnings(health: Health) -> Vec<String> {
+    use State::{DiskHanging, LeaderRefused, LeaseExpired, Stuck, Unresponsive};
+    let is_abnormal = matches!(health.state, DiskHanging | LeaderRefused | LeaseExpired | Stuck | Unresponsive);
+    is_abnormal.then(|| health.state.reason().to_owned()).into_iter().chain(health.warnings).collect()
 }
 
 fn learner(report: &LearnerReport) -> Learner {

@@ -45,6 +45,7 @@ impl From<Unavailable> for Failure {
         let (code, message) = match reason {
             Unavailable::Starting => ("STARTING", "This server is starting and loading its data."),
             Unavailable::Unresponsive => ("UNRESPONSIVE", "This server is overloaded or stuck."),
+            Unavailable::TooLarge => ("TOO_LARGE", "The response would not fit in memory."),
             Unavailable::Stopping => ("STOPPING", "This server is shutting down."),
         };
         Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message)

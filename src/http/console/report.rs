@@ -7,8 +7,10 @@ use serde_json::{Value, json};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::MEMBERS_MAX;
 
-/// Longer version texts are cut.
-const VERSION_CHARS_MAX: usize = 40;
+/// Longer texts are cut.
+const TEXT_CHARS_MAX: usize = 80;
+
+const WARNINGS_MAX: usize = 4;
 
 /// A disk is nearly full with less free space than this fraction (1/n), and less than [`DISK_FREE_ENOUGH`].
 const DISK_FREE_PART: u64 = 10;
@@ -62,7 +64,8 @@ impl Role {
 
     /// Parses a role that a member can report about itself.
     fn parse(name: &str) -> Option<Self> {
-        let roles = [Self::Standalone, Self::Leader, Self::Follower, Self::Observer, Self::Looking, Self::ReadOnly];
+        use Role::{Follower, Leader, Looking, Observer, ReadOnly, Standalone, Syncing};
+        let roles = [Standalone, Leader, Follower, Observer, Syncing, Looking, ReadOnly];
         roles.into_iter().find(|role| role.name() == name)
     }
 }
@@ -104,8 +107,8 @@ pub(super) struct Report {
     pub(super) disk: Option<Space>,
     /// Whether a log sync was slow recently.
     pub(super) is_disk_slow: bool,
-    /// Whether its tree has differed from the leader's.
-    pub(super) has_diverged: bool,
+    /// Its other problems, each as a clause.
+    pub(super) warnings: Vec<String>,
     /// Set by a leader.
     pub(super) learners: Option<Vec<Learner>>,
 }
@@ -127,16 +130,17 @@ impl Report {
             "disk": self.disk.map(|disk| json!({ "free": disk.free, "total": disk.total })),
             "isDiskLow": self.disk.is_some_and(Space::is_low),
             "isDiskSlow": self.is_disk_slow,
-            "hasDiverged": self.has_diverged,
+            "warnings": self.warnings,
             "learners": self.learners.as_ref().map(|all| all.iter().map(learner).collect::<Vec<_>>()),
         })
     }
 
     pub(super) fn from_json(value: &Value) -> Option<Self> {
         let learner = |one: &Value| {
-            let role = one["role"].as_str().and_then(Role::parse).unwrap_or(Role::Syncing);
+            let role = Role::parse(one["role"].as_str()?)?;
             Some(Learner { id: ServerId(one["id"].as_i64()?), role, lag: one["lag"].as_u64() })
         };
+        let warnings = value["warnings"].as_array().into_iter().flatten();
         let disk = value["disk"]["free"].as_u64().zip(value["disk"]["total"].as_u64());
         Some(Self {
             role: Role::parse(value["role"].as_str()?)?,
@@ -150,7 +154,7 @@ impl Report {
             uptime_ms: value["uptimeMs"].as_u64(),
             disk: disk.map(|(free, total)| Space { free, total }),
             is_disk_slow: value["isDiskSlow"] == true,
-            has_diverged: value["hasDiverged"] == true,
+            warnings: warnings.filter_map(Value::as_str).map(short).take(WARNINGS_MAX).collect(),
             learners: value["learners"]
                 .as_array()
                 .map(|all| all.iter().take(MEMBERS_MAX).filter_map(learner).collect()),
@@ -183,5 +187,5 @@ pub(super) fn parse_hex(text: &str) -> Option<i64> {
 }
 
 fn short(text: &str) -> String {
-    text.chars().take(VERSION_CHARS_MAX).collect()
+    text.chars().take(TEXT_CHARS_MAX).collect()
 }

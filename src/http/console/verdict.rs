@@ -125,6 +125,9 @@ fn all_serving(count: usize) -> String {
 /// How many more failures the quorum survives.
 fn tolerance(members: &[MemberState], membership: &Membership) -> String {
     let voters = || members.iter().filter(|member| member.is_voter);
+    if members.iter().any(|member| !member.report.warnings.is_empty()) {
+        return "The ensemble has a leader, but requests may wait or fail.".to_owned();
+    }
     if voters().any(|member| member.report.role == Role::Unknown) {
         return "Clients can read and write.".to_owned();
     }
@@ -165,14 +168,9 @@ fn role_problem(member: &MemberState) -> Option<Problem> {
     Some((format!("{name} {problem}"), advice))
 }
 
-fn other_problems(member: &MemberState) -> impl Iterator<Item = Problem> {
+fn other_problems(member: &MemberState) -> Vec<Problem> {
     let (name, report) = (name(member), &member.report);
     let checks = [
-        (
-            report.has_diverged,
-            format!("the data of {name} has differed from the leader's"),
-            "Look for \"tree digest differs\" in its log. Move its clients to the other servers.",
-        ),
         (
             report.disk.is_some_and(Space::is_low),
             format!("the disk of {name} is nearly full"),
@@ -189,7 +187,11 @@ fn other_problems(member: &MemberState) -> impl Iterator<Item = Problem> {
             "Check its disk, CPU and network. Its clients read old data.",
         ),
     ];
-    checks.into_iter().filter(|(applies, ..)| *applies).map(|(_, problem, advice)| (problem, advice.to_owned()))
+    let warning = |text: &String| (format!("{name} reports that {text}"), format!("See the log of {name}."));
+    let mut problems: Vec<_> = report.warnings.iter().map(warning).collect();
+    let found = checks.into_iter().filter(|(applies, ..)| *applies);
+    problems.extend(found.map(|(_, problem, advice)| (problem, advice.to_owned())));
+    problems
 }
 
 /// As in "servers 2, 3 and 5".

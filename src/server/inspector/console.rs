@@ -3,12 +3,10 @@
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::PoisonError;
-use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 
 use super::{Inspector, Unavailable};
-use crate::ids::Zxid;
 use crate::rt::inbox::{Sender, TrySendError};
 use crate::rt::listener::Accepted;
 use crate::server::shard::{Door, Findings, Survey, ToShardInbox};
@@ -26,11 +24,6 @@ pub struct ClientPort {
 }
 
 impl Inspector {
-    /// The newest transaction that clients can see. This costs the server nothing.
-    pub fn newest_zxid(&self) -> Zxid {
-        Zxid(self.shared.newest.load(Ordering::Relaxed))
-    }
-
     /// The client ports that are open now. A reconfiguration can move them.
     pub fn client_ports(&self) -> Vec<ClientPort> {
         let doors = self.shared.doors.lock().unwrap_or_else(PoisonError::into_inner);

@@ -7,7 +7,7 @@ use super::stopwatch::Stopwatch;
 use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{HostPort, Membership};
-use crate::replica::message::{Question, ToShard};
+use crate::replica::message::{Gathered, Question, ToShard};
 use crate::replica::{Action, Replica};
 use crate::rt::clock;
 use crate::rt::inbox::Sender;
@@ -16,7 +16,7 @@ use crate::server::messages::LogCommand;
 use crate::server::meters::Meters;
 use crate::server::options::PeerOptions;
 use crate::server::peers::Peers;
-use crate::server::shard::{SharedCounts, ToShardInbox};
+use crate::server::shard::{SharedCounts, ToShardInbox, recorded};
 use crate::storage::apache::SnapWriter;
 use crate::storage::core::Command;
 use crate::time::Instant;
@@ -111,10 +111,12 @@ impl Output {
                 if let (Some(ensemble), Some(peers)) = (&mut gathered.replica.ensemble, &self.peers) {
                     ensemble.contacts = peers.contacts();
                 }
-                match ask.question {
-                    Question::ResetStats => self.measure(Meters::reset),
-                    Question::Stats => self.measure(|meters| gathered.parts.extend(meters.parts())),
-                    _ => {}
+                self.add_send_queues(gathered);
+                if matches!(ask.question, Question::Stats | Question::ResetStats) {
+                    self.measure(|meters| gathered.parts.extend(meters.parts()));
+                }
+                if ask.question == Question::ResetStats {
+                    self.measure(|meters| meters.reset(recorded(gathered)));
                 }
             }
             ToShard::Published(published) => {
@@ -132,6 +134,15 @@ impl Output {
                 self.announce(version);
             }
             _ => {}
+        }
+    }
+
+    fn add_send_queues(&self, gathered: &mut Gathered) {
+        let learners = gathered.replica.ensemble.iter_mut().flat_map(|ensemble| &mut ensemble.learners);
+        for link in learners.filter_map(|learner| learner.link.as_mut()) {
+            if let Some(queue) = self.peers.as_ref().and_then(|peers| peers.send_queue(link.id)) {
+                (link.queued, link.queued_bytes) = (queue.len as u64, queue.pushed_bytes - queue.sent_bytes);
+            }
         }
     }
 

@@ -22,8 +22,11 @@ use crate::time::{Instant, WallTime};
 
 use super::connection::{Connection, Queued, Stage};
 use super::gathering::{Gathering, ShardPart, mode};
-use super::stats::ShardStats;
+use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
+
+/// How many copies of a listing exist while it is formatted. Together they get as much memory as unsent responses.
+const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.
 fn takes_long(word: Word) -> bool {
@@ -63,6 +66,16 @@ impl Shard {
                 yield_now().await;
             }
         });
+    }
+
+    /// Sends this shard's part of an answer that lists the watches.
+    pub(super) async fn tell_watches(self: Rc<Self>, ask: Ask) {
+        let mut watched = WatchList::default();
+        while self.state.borrow_mut().list_watches(&mut watched) {
+            yield_now().await;
+        }
+        self.state.borrow_mut().send_part(&self.options, ask, watched);
+        self.end_turn();
     }
 }
 
@@ -126,14 +139,20 @@ impl State {
         self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
     }
 
-    /// This shard's part of an answer.
-    pub(super) fn part(&mut self, options: &ShardOptions, question: Question) -> Part {
-        match question {
-            Question::ResetStats => self.stats = ShardStats::default(),
-            Question::ResetConnections => {
-                self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
-            }
-            Question::Stats | Question::Connections | Question::Sessions | Question::Watches => {}
+    /// Adds a slice to `watched`, and returns whether more remain.
+    fn list_watches(&mut self, watched: &mut WatchList) -> bool {
+        watched.add_slice(&self.watches, |watcher| Some(self.connections.get_mut(watcher.0)?.session))
+    }
+
+    /// Sends this shard's part of an answer to the replica.
+    pub(super) fn send_part(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
+        let part = self.part(options, ask.question, watched);
+        self.outgoing.items.push(ShardItem::Told(ask, part));
+    }
+
+    fn part(&mut self, options: &ShardOptions, question: Question, watched: WatchList) -> Part {
+        if question == Question::ResetConnections {
+            self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
         }
         let (now, wall) = (clock::now(), clock::wall());
         let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
@@ -146,16 +165,8 @@ impl State {
         } else {
             Vec::new()
         };
-        let mut watched = Vec::new();
-        if question == Question::Watches {
-            for (watcher, paths) in self.watches.by_watcher() {
-                if let Some(connection) = self.connections.get_mut(watcher.0) {
-                    watched.push((connection.session, paths.into_iter().map(Box::from).collect()));
-                }
-            }
-        }
         Part(Arc::new(ShardPart {
-            stats: self.stats.clone(),
+            stats: if question == Question::ResetStats { std::mem::take(&mut self.stats) } else { self.stats.clone() },
             outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
             watches: self.watches.len() as u64,
             connections,
@@ -212,10 +223,13 @@ impl State {
             standing: self.standing,
             is_serving: self.serves(&shard.options),
             since: self.since,
+            listing_bytes_max: shard.options.held_bytes_max.saturating_mul(shard.shared.by_shard.len())
+                / LISTING_COPIES,
             gathered,
             about: shard.options.about.clone(),
             connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
             handshakes: shard.shared.handshakes.load(Ordering::Relaxed),
+            http_figures: shard.shared.http_figures.get().cloned(),
         }
     }
 
@@ -293,7 +307,6 @@ pub(super) fn connection_status(
     let session = (connection.session != SessionId::NONE).then(|| ConnectionSession {
         id: connection.session,
         last_op: stats.last_op,
-        established: connection.since,
         timeout_ms: connection.timeout_ms.unsigned_abs(),
         last_cxid: (stats.last_xid >= 0 && stats.answered > 0).then_some(stats.last_xid),
         last_zxid: stats.last_zxid,
@@ -307,6 +320,8 @@ pub(super) fn connection_status(
     };
     ConnectionStatus {
         peer: connection.peer,
+        accepted: connection.since,
+        is_secure: connection.tls.is_some(),
         reading: !connection.is_paused(),
         writing: connection.is_writing,
         queued: connection

@@ -1,15 +1,17 @@
 //! Merges the reports of the replica and all shards into one status, for four-letter commands and the HTTP interfaces.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::admin::figures::{Counter, Figures};
 use crate::admin::keyed::{self, Keyed};
+use crate::admin::recorded::Recorded;
 use crate::admin::status::{
-    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ResponseBytes, SessionStatus, Status,
+    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes,
+    SessionStatus, Status,
 };
 use crate::admin::{self, Word};
-use crate::ids::{SessionId, Zxid};
-use crate::replica::message::{EnsembleReport, Gathered, ReplicaReport, Standing};
+use crate::ids::Zxid;
+use crate::replica::message::{EnsembleReport, Gathered, LearnerReport, ReplicaReport, Standing};
 use crate::rt::{clock, process};
 use crate::server::options::About;
 use crate::time::{Instant, WallTime};
@@ -17,6 +19,7 @@ use crate::tree::Version;
 
 use super::derived;
 use super::stats::ShardStats;
+use super::watch_list::WatchList;
 
 /// A shard's part of an answer.
 #[derive(Debug)]
@@ -25,7 +28,7 @@ pub(super) struct ShardPart {
     pub(super) outstanding: u64,
     pub(super) watches: u64,
     pub(super) connections: Vec<ConnectionStatus>,
-    pub(super) watched: Vec<(SessionId, Vec<Box<str>>)>,
+    pub(super) watched: WatchList,
 }
 
 /// The reports for one command, not yet merged. It can move to another thread, because merging can be slow.
@@ -38,11 +41,14 @@ pub struct Gathering {
     pub(super) is_serving: bool,
     /// When the server took its current role.
     pub(super) since: Instant,
+    /// See [`Gathering::is_too_large`].
+    pub(super) listing_bytes_max: usize,
     /// The reports of the replica and all shards, if the command needs them.
     pub(super) gathered: Option<Arc<Gathered>>,
     pub(super) about: Arc<About>,
     pub(super) connections_rejected: u64,
     pub(super) handshakes: u64,
+    pub(super) http_figures: Option<Arc<Mutex<Figures>>>,
 }
 
 /// The state of a server at one moment.
@@ -57,9 +63,18 @@ pub struct Observation {
     pub is_serving: bool,
     /// The replica's report, if the command needs it.
     pub replica: Option<ReplicaReport>,
+    /// Time since startup, milliseconds.
+    pub uptime_ms: u64,
 }
 
 impl Gathering {
+    /// Whether merging and formatting could exhaust the memory. A shard stores a path once, however many sessions watch
+    /// it, so a list of watches can be thousands of times larger than the watches themselves.
+    pub fn is_too_large(&self) -> bool {
+        let shards = self.gathered.iter().flat_map(|gathered| parts::<ShardPart>(gathered));
+        shards.map(|shard| shard.watched.expanded_bytes()).sum::<usize>() > self.listing_bytes_max
+    }
+
     /// Merges the reports. This may block on file access, and takes long if there are many connections or watches.
     pub fn finish(mut self) -> Observation {
         self.read_files();
@@ -67,14 +82,26 @@ impl Gathering {
         if let Some(gathered) = &gathered {
             self.add(gathered);
         }
+        self.add_http_figures();
+        let uptime_ms = clock::now().since(self.about.started).as_millis() as u64;
         let Self { status, version, standing, is_serving, .. } = self;
         let replica = gathered.map(|gathered| Arc::unwrap_or_clone(gathered).replica);
-        Observation { status, version, standing, is_serving, replica }
+        Observation { status, version, standing, is_serving, replica, uptime_ms }
     }
 
     /// The output of the four-letter command. This may block, like [`Gathering::finish`].
     pub(super) fn into_text(self) -> String {
         admin::answer(self.word, &self.finish().status)
+    }
+
+    fn add_http_figures(&mut self) {
+        let Some(figures) = &self.http_figures else { return };
+        let lock = || figures.lock().unwrap_or_else(PoisonError::into_inner);
+        match self.word {
+            Word::Mntr => self.status.monitor.figures.merge(&lock()),
+            Word::Srst => lock().reset(),
+            _ => {}
+        }
     }
 
     /// Reads the values that come from the file system.
@@ -101,26 +128,8 @@ impl Gathering {
     fn add(&mut self, gathered: &Gathered) {
         let (word, status) = (self.word, &mut self.status);
         let mut stats = ShardStats::default();
-        for part in &gathered.parts {
-            if let Some(figures) = part.0.downcast_ref::<Figures>() {
-                if word == Word::Mntr {
-                    stats.figures.merge(figures);
-                }
-                continue;
-            }
-            if let Some(keyed) = part.0.downcast_ref::<Keyed>() {
-                if word == Word::Mntr {
-                    status.monitor.keyed.clone_from(keyed);
-                }
-                continue;
-            }
-            let part = part.0.downcast_ref::<ShardPart>().expect("a part is a shard's, or the replica's figures");
-            if word == Word::Mntr {
-                stats.figures.merge(&part.stats.figures);
-                stats.reads.merge(&part.stats.reads);
-            }
-            stats.operations.merge(&part.stats.operations);
-            stats.stages.merge(&part.stats.stages);
+        for part in parts::<ShardPart>(gathered) {
+            status.server.latency.merge(&part.stats.operations.tally());
             stats.packets_received += part.stats.packets_received;
             stats.packets_sent += part.stats.packets_sent;
             stats.auth_failed += part.stats.auth_failed;
@@ -128,25 +137,27 @@ impl Gathering {
             status.server.outstanding += part.outstanding;
             status.monitor.watches += part.watches;
             status.connections.extend(part.connections.iter().cloned());
-            for (session, paths) in &part.watched {
-                let paths = paths.iter().map(|path| path.to_string());
-                status.watches.entry(*session).or_default().extend(paths);
+            for (path, sessions) in part.watched.iter() {
+                for session in sessions {
+                    status.watches.entry(*session).or_default().insert(path.to_owned());
+                }
             }
         }
-        status.server.latency = stats.operations.tally();
         status.server.packets_received = stats.packets_received;
         status.server.packets_sent = stats.packets_sent;
-        stats.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
         if word == Word::Mntr {
-            stats.stages.merge(&gathered.replica.stages);
-            stats.figures.merge(&derived::figures(&stats, &gathered.replica));
-            stats.figures.add(Counter::TlsHandshakes, self.handshakes);
-            status.monitor.keyed.reads = stats.reads.bytes;
-            status.monitor.keyed.quota_errors = gathered.replica.quota_errors.clone();
+            status.monitor.set_recorded(recorded(gathered));
+            status.monitor.before_reset = gathered.parts.iter().find_map(|part| part.0.clone().downcast().ok());
             status.monitor.keyed.quotas = keyed::quotas(&self.version);
-            (status.monitor.operations, status.monitor.stages) = (stats.operations, stats.stages);
+            status.monitor.figures.add(Counter::TlsHandshakes, self.handshakes);
+            if let Some(ensemble) = &gathered.replica.ensemble {
+                derived::add_ensemble_counters(&mut status.monitor.figures, ensemble);
+            }
+        } else {
+            let slow_syncs = parts::<Figures>(gathered).filter_map(|figures| figures.counter(Counter::SlowSyncs));
+            status.monitor.figures.add(Counter::SlowSyncs, slow_syncs.sum());
         }
-        status.monitor.figures = stats.figures;
+        status.monitor.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
         status.monitor.response_bytes = stats.response_bytes;
         status.monitor.auth_failed = stats.auth_failed;
         status.monitor.global_sessions = gathered.replica.session_count;
@@ -182,6 +193,31 @@ impl Gathering {
     }
 }
 
+/// The parts of one type. Each shard sends a [`ShardPart`], and the replica's shell adds its own measurements.
+fn parts<T: 'static>(gathered: &Gathered) -> impl Iterator<Item = &T> {
+    gathered.parts.iter().filter_map(|part| part.0.downcast_ref())
+}
+
+/// Merges the measurements of all threads since the last `srst`.
+pub(in crate::server) fn recorded(gathered: &Gathered) -> Recorded {
+    let mut stats = ShardStats::default();
+    for part in parts::<ShardPart>(gathered) {
+        stats.figures.merge(&part.stats.figures);
+        stats.reads.merge(&part.stats.reads);
+        stats.operations.merge(&part.stats.operations);
+        stats.stages.merge(&part.stats.stages);
+    }
+    stats.stages.merge(&gathered.replica.stages);
+    let mut figures = derived::figures(&stats, &gathered.replica);
+    parts::<Figures>(gathered).chain([&stats.figures]).for_each(|part| figures.merge(part));
+    let keyed = Keyed {
+        reads: stats.reads.bytes,
+        quota_errors: gathered.replica.quota_errors.clone(),
+        ..parts::<Keyed>(gathered).next().cloned().unwrap_or_default()
+    };
+    Recorded { figures, keyed, operations: stats.operations, stages: stats.stages }
+}
+
 pub(super) fn mode(standing: Standing) -> Mode {
     match standing {
         Standing::Standalone => Mode::Standalone,
@@ -214,5 +250,20 @@ fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: In
         global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
         leader,
         lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),
+        leader_id: ensemble.leader,
+        observers: ensemble.learners.iter().filter_map(observer_status).collect(),
     }
+}
+
+fn observer_status(learner: &LearnerReport) -> Option<ObserverStatus> {
+    let link = learner.link.filter(|_| learner.is_observer && learner.is_synced)?;
+    Some(ObserverStatus {
+        server: learner.server,
+        peer: link.peer,
+        established: link.opened,
+        queued: link.queued,
+        queued_bytes: link.queued_bytes,
+        counts: PacketCounts { received: link.received, sent: link.sent, requests: learner.requests },
+        last_zxid: link.last_sent,
+    })
 }

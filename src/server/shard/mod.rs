@@ -41,13 +41,14 @@ mod stats;
 mod survey;
 mod turn;
 mod watch_budget;
+mod watch_list;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -55,10 +56,11 @@ use tokio::sync::oneshot;
 
 use crate::admin::Word;
 use crate::admin::figures::Counter;
+use crate::admin::figures::Figures;
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::pipeline::auth;
 use crate::quorum::Membership;
-use crate::replica::message::{ConnectionId, ShardBatch, ShardItem, Standing, ToShard};
+use crate::replica::message::{ConnectionId, Question, ShardBatch, Standing, ToShard};
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, waiting};
 use crate::rt::inbox::{Closed, Receiver, Sender};
@@ -72,8 +74,10 @@ use super::messages::ToReplicaInbox;
 use super::options::ShardOptions;
 pub(super) use super::per_address::Door;
 use super::per_address::PerAddress;
+use super::vitals::Vitals;
 use askers::Askers;
 use connection::{Connection, Stage};
+pub(super) use gathering::recorded;
 pub use gathering::{Gathering, Observation};
 use handshakes::Handshakes;
 use identities::Identities;
@@ -86,6 +90,7 @@ use slots::Slots;
 use stats::ShardStats;
 pub use survey::{Findings, Survey};
 use turn::Turn;
+use watch_list::WatchList;
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
@@ -141,10 +146,14 @@ pub(super) struct SharedCounts {
     pub(super) lease: Lease,
     /// The open client ports.
     pub(super) doors: Mutex<Vec<(SocketAddr, Door)>>,
+    /// Signs of life, for health checks.
+    pub(super) vitals: Vitals,
     /// The client port after a reconfiguration; 0 if unchanged.
     pub(super) client_port: AtomicU16,
     /// The ensemble's configuration, once it has changed. Only changes and four-letter commands take the lock.
     pub(super) configuration: Mutex<Option<Arc<Membership>>>,
+    /// The metrics of the HTTP interfaces, if there are any.
+    pub(super) http_figures: OnceLock<Arc<Mutex<Figures>>>,
 }
 
 impl SharedCounts {
@@ -367,10 +376,10 @@ impl Shard {
             ToShard::Published(_) => state.waiting_for_version.drain(..).for_each(Waker::wake),
             ToShard::Displaced(connection) => state.close_at_once(connection),
             ToShard::Left(connection) => state.leave(connection, clock::now()),
-            ToShard::Tell(ask) => {
-                let part = state.part(&self.options, ask.question);
-                state.outgoing.items.push(ShardItem::Told(ask, part));
+            ToShard::Tell(ask) if ask.question == Question::Watches => {
+                spawn_local(self.clone().tell_watches(ask));
             }
+            ToShard::Tell(ask) => state.send_part(&self.options, ask, WatchList::default()),
             ToShard::Answer(ask, gathered) => state.answer_word(self, ask.ticket, Some(gathered)),
             ToShard::Standing(standing, version) => {
                 state.stand(standing, version);
@@ -467,6 +476,7 @@ impl Shard {
             }
             {
                 let (state, now) = (&mut *self.state.borrow_mut(), clock::now());
+                self.shared.vitals.note_shard(self.number, now);
                 state.tell_heard(now);
                 state.end_worn();
                 state.release_abandoned_multis();
