@@ -44,8 +44,11 @@ def digest(user, password):
     return f"{user}:{base64.b64encode(hashlib.sha1(f'{user}:{password}'.encode()).digest()).decode()}"
 
 
+@contextlib.contextmanager
 def standalone(keys=None):
-    return Server("zoo", {**KEYS, **admin_keys(), **(keys or {})})
+    with Server("zoo", {**KEYS, **admin_keys(), **(keys or {})}) as server:
+        wait_started(server)
+        yield server
 
 
 def connect(server):
@@ -93,14 +96,14 @@ def wait(what, condition):
     return value
 
 
-def wait_started(server, **options):
+def wait_started(server):
     """The client port opens a moment before the console has its first sample."""
-    wait("the console has started", lambda: "state" in api(server, "overview", **options))
+    wait("the console has started", lambda: "state" in api(server, "overview"))
 
 
 def or_degraded(title, server):
     """The expected title, unless this machine's disk is so full that the console rightly reports it."""
-    disk = api(server, "member")["disk"]
+    disk = wait("the disk is known", lambda: api(server, "member").get("disk"))
     return "Degraded" if disk["free"] < min(disk["total"] // 10, 10 << 30) else title
 
 
@@ -159,9 +162,11 @@ def case_views(browser):
         shoot(browser, "requests")
 
         browser.click("#nav a", "Sessions")
+        browser.click("button.sort", "Ephemerals")
+        browser.wait_text("tbody tr:first-child", hex(owner.session))
         browser.click("button.sort", "Watched paths")
         browser.wait_text("tbody tr:first-child", hex(other.session))
-        assert browser.texts("tbody tr:first-child td")[2:4] == ["0", "2"]
+        assert browser.texts("tbody tr:first-child td")[3:5] == ["0", "2"]
         shoot(browser, "sessions")
         browser.press("/")
         browser.type(hex(owner.session))
@@ -186,7 +191,6 @@ def check_history(server, client):
     def counted():
         return sum(point["operations"].get("exists", [0])[0] for point in api(server, "overview")["points"])
 
-    wait_started(server)
     for batch, total in [(300, 300), (40, 340), (7, 347)]:
         if batch == 7:
             four_letters(server.host, server.port, b"srst")
@@ -333,6 +337,7 @@ def case_editing(browser):
         assert api(server, "edit", own, post=True, headers=bob) == {"created": "/own"}
         assert api(server, "znode", {"path": "/own"}, headers=bob)["acl"][0]["id"] == digest("bob", "right")
 
+        browser.wait_text("h2", "1 B")
         browser.click("button", "Delete")
         browser.click("[type=submit]")
         browser.wait_gone("h2", "café")
@@ -357,7 +362,6 @@ def case_other_sites(browser):
     keys = {"admin.console.write": "true", "admin.console.hosts": "*.good.test"}
     with standalone(keys) as server, http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), OtherSite) as site:
         threading.Thread(target=site.serve_forever, daemon=True).start()
-        wait_started(server)
         fields = {"op": "create", "path": "/forged", "mode": "persistent", "data": "", "acl": f"{ALL}:world:anyone"}
         # Another port of the same address is the strongest position: it is the same site, but not the same origin.
         browser.open(f"http://127.0.0.1:{site.server_port}/")
@@ -389,7 +393,6 @@ def case_addresses(_):
         client = connect(server)
         create(client, "/local", b"x", acls=[(READ, "ip", "127.0.0.1")])
         create(client, "/admin", b"x", acls=[(ADMIN, "world", "anyone")])
-        wait_started(server)
         assert (outcome(server, "/local"), outcome(server, "/local", source="127.0.0.7")) == ("OK", "NOAUTH")
         assert api(server, "znode", {"path": "/admin"})["data"] is None
         assert api(server, "children", {"path": "/admin"})["code"] == "NOAUTH"
@@ -398,7 +401,6 @@ def case_addresses(_):
         assert (outcome(server, headers=bob), outcome(server, headers=bob, source="127.0.0.7")) == ("OK", "LOGIN_EXPIRED")
         assert "TOO_MANY_LOGINS" in [login(server, "digest", "bob", str(guess)) for guess in range(40)]
     with standalone({"admin.console.browse": "false"}) as server:
-        wait_started(server)
         assert outcome(server) == api(server, "quotas")["code"] == login(server, "digest", "a", "b") == "DISABLED"
 
 
@@ -472,27 +474,27 @@ def case_ensemble(browser):
         browser.wait_text(f"[data-member='{leader}']", "Leader")
         browser.wait_text(f"[data-member='{other}']", "Follower")
         browser.wait_text(f"[data-member='{other}'] .disk", "free of")
-        browser.wait_text(".verdict", "survives the failure of any one voter")
+        browser.wait_text(".verdict", "survives the failure of any one server")
         fields = {"op": "create", "path": "/edited", "mode": "persistent", "data": "", "acl": f"{ALL}:world:anyone"}
         assert api(server, "edit", fields, post=True) == {"created": "/edited"} and outcome(server, "/edited") == "OK"
         shoot(browser, "healthy", ("light", "dark"))
 
         ensemble.kill(other)
         browser.wait_text("h1", f"Degraded. Server {other} is down")
-        browser.wait_text(".verdict", "the next failure of a voter can stop the ensemble")
+        browser.wait_text(".verdict", "one more failure can stop the ensemble")
         shoot(browser, "member-down", ("light", "dark"))
 
         ensemble.kill(leader)
-        browser.wait_text("h1", "No quorum. Only 1 of 3 voters is reachable, and 2 are needed.")
+        browser.wait_text("h1", "No quorum. Only 1 of 3 voting servers is reachable, and 2 are needed.")
         browser.wait_text(f"[data-member='{leader}']", "Down")
-        browser.wait_text(".advice", "Start 1 of the missing voters")
+        browser.wait_text(".advice", f"Start server {min(leader, other)} or {max(leader, other)}.")
         assert outcome(server) == api(server, "edit", fields, post=True)["code"] == "NOT_SERVING"
         shoot(browser, "no-quorum", ("light", "dark"))
 
         ensemble.kill(own)
         browser.wait_text("h1", "No contact")
         ensemble.start()
-        browser.wait_text(".verdict", "survives the failure of any one voter")
+        browser.wait_text(".verdict", "survives the failure of any one server")
 
 
 def case_shared_host(_):

@@ -1,7 +1,7 @@
 //! Combines all evidence into the state of each member.
 //!
-//! In order of trust, the evidence is the member's own report, a failed connection to one of its ports, the leader's
-//! list of learners, and this server's election connections. Without evidence a member is unknown, not down.
+//! In order of trust, the evidence is the member's own report, the leader's list of learners, this server's election
+//! connections, and a failed connection to one of its ports. Without evidence a member is unknown, not down.
 
 use std::collections::BTreeMap;
 
@@ -144,21 +144,22 @@ impl Evidence<'_> {
         let has_contact = self.contacts.contains(&id);
         state.is_running = has_contact || learner.is_some() || matches!(finding, Some(Finding::Listens(_)));
         (state.report.role, state.source) = match (finding, learner) {
-            (Some(Finding::Missed(Miss::Silent, address)), _) => {
-                state.is_running = false;
-                (Role::Unresponsive, format!("{address} accepts connections but does not answer."))
-            }
             (_, Some(learner)) => (learner.role, "Reported by the leader.".to_owned()),
             _ if self.leader == Some(id) && self.own.role.is_in_service() => {
                 state.is_running = true;
                 (Role::Leader, "This server follows it.".to_owned())
             }
+            (Some(Finding::Missed(Miss::Silent, address)), _) => {
+                state.is_running = false;
+                (Role::Unresponsive, format!("{address} accepts connections but does not answer."))
+            }
             (Some(Finding::Missed(Miss::Refused, address)), _) if !has_contact => {
-                (Role::Down, format!("{address} refuses connections. The process is probably not running."))
+                (Role::Down, format!("Its election port {address} is closed. The process is probably not running."))
             }
-            (Some(Finding::Missed(_, address)), _) if !has_contact => {
-                (Role::Down, format!("{address} cannot be reached. The host or the network may be down."))
-            }
+            (Some(Finding::Missed(_, address)), _) if !has_contact => (
+                Role::Down,
+                format!("Its election port {address} cannot be reached. The host or the network may be down."),
+            ),
             _ if self.learners().is_some() => (Role::Disconnected, "The leader has no connection to it.".to_owned()),
             _ if state.is_running => {
                 (Role::Unknown, "It is running, but this server cannot ask for its role.".to_owned())

@@ -38,8 +38,6 @@ pub(super) struct OwnPorts {
 pub(super) struct Target {
     pub(super) admin: Option<HostPort>,
     pub(super) client: Option<HostPort>,
-    /// Whether `client` is certain to belong to the member, and is not a guess.
-    pub(super) is_client_certain: bool,
     /// The last resort, if this server has no election connection to the member.
     pub(super) election: Option<HostPort>,
 }
@@ -61,7 +59,7 @@ impl Target {
             Some(Endpoint::Client(address)) => (None, Some(address.clone())),
             None => (guess(own.admin), listed),
         };
-        Self { admin, is_client_certain: client.is_some(), client: client.or_else(|| guess(own.client)), election }
+        Self { admin, client: client.or_else(|| guess(own.client)), election }
     }
 }
 
@@ -76,7 +74,7 @@ fn shares_host(id: ServerId, host: &HostPort, all: &Membership) -> bool {
 pub(super) enum Finding {
     /// The member's own report, and the port that sent it.
     Answered(Box<Report>, Endpoint),
-    /// A port that is certain to belong to the member did not answer.
+    /// Its client port is silent, or its election port cannot be reached.
     Missed(Miss, HostPort),
     /// Its election port accepted a connection at this time.
     Listens(Instant),
@@ -161,7 +159,7 @@ async fn examine(id: ServerId, target: Target, previous: Finding) -> Finding {
     };
     match (by_admin.or(by_client), target.client, target.election, previous) {
         (Ok(finding), ..) => finding,
-        (Err(Miss::Silent), Some(client), ..) if target.is_client_certain => Finding::Missed(Miss::Silent, client),
+        (Err(Miss::Silent), Some(client), ..) => Finding::Missed(Miss::Silent, client),
         (_, _, None, _) => Finding::Nothing,
         (.., Finding::Listens(at)) if clock::now().since(at) < KNOCK_PERIOD => Finding::Listens(at),
         (_, _, Some(election), _) => match probe::connect(&election).await {

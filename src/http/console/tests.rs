@@ -106,12 +106,22 @@ fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
 fn the_verdict_names_the_cause() {
     use Role::{Down, Follower, Leader, Looking, Syncing, Unknown};
     for (roles, level, headline, detail) in [
-        (&[Leader, Follower, Follower, Follower, Follower][..], Level::Healthy, "All 5 servers are", "any 2 voters"),
-        (&[Leader, Follower, Follower, Follower, Down], Level::Degraded, "Server 5 is down.", "any one voter"),
-        (&[Leader, Follower, Follower, Syncing, Down], Level::Degraded, "leader, and server 5 is down", "next failure"),
+        (&[Leader, Follower, Follower, Follower, Follower][..], Level::Healthy, "All 5 servers are", "any 2 servers"),
+        (&[Leader, Follower, Follower, Follower, Down], Level::Degraded, "Server 5 is down.", "any one server"),
+        (
+            &[Leader, Follower, Follower, Syncing, Down],
+            Level::Degraded,
+            "leader, and server 5 is down",
+            "one more failure",
+        ),
         (&[Leader, Follower, Unknown], Level::Uncertain, "the role of server 3 is unknown", "read and write."),
         (&[Looking, Looking, Down], Level::Critical, "an election is in progress", "neither"),
-        (&[Looking, Looking, Down, Down, Down], Level::Critical, "2 of 5 voters are reachable, and 3 are", "neither"),
+        (
+            &[Looking, Looking, Down, Down, Down],
+            Level::Critical,
+            "2 of 5 voting servers are reachable, and 3",
+            "neither",
+        ),
     ] {
         let verdict = verdict(roles);
         assert!(verdict.level == level && verdict.headline.contains(headline), "{verdict:?}");
@@ -151,11 +161,11 @@ fn probes_use_listed_addresses_and_guess_only_on_separate_hosts() {
     let all = Membership::parse_text(text).unwrap();
     let target = |id| {
         let target = Target::of(&all.members[&ServerId(id)], &all, OwnPorts { client: Some(2181), admin: None }, None);
-        (target.client.map(|address| address.to_string()), target.is_client_certain)
+        target.client.map(|address| address.to_string())
     };
-    assert_eq!(target(1), (Some("a:2191".into()), true));
-    assert_eq!(target(2), (Some("b:2181".into()), false));
-    assert_eq!(target(3), (None, false));
+    assert_eq!(target(1), Some("a:2191".into()));
+    assert_eq!(target(2), Some("b:2181".into()));
+    assert_eq!(target(3), None);
 }
 
 #[test]

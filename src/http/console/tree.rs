@@ -11,6 +11,7 @@ use super::access;
 use super::clients::TREE_ONLY;
 use super::paging::{Paging, shortened};
 use super::reply::{Failure, Reply, ok};
+use crate::admin::health::State;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
 use crate::ids::SessionId;
@@ -47,9 +48,10 @@ async fn read(
     render: impl FnOnce(&Reader<'_>) -> Result<Value, ErrorCode> + Send + 'static,
 ) -> Reply {
     let (identities, options) = (access::authorize(context, peer, request)?, context.options.console.auth.clone());
+    let has_lease = context.inspector()?.health().state != State::LeaseExpired;
     let reply = context.observe(TREE_ONLY, move |observation| {
         // Without a leader, the ACLs here may be outdated.
-        if !observation.is_serving {
+        if !observation.is_serving || !has_lease {
             return Err(Failure::not_serving());
         }
         Ok(ok(&render(&Reader { view: &observation.version, identities: &identities, options: &options })?))

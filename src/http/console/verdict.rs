@@ -44,7 +44,7 @@ impl Verdict {
         };
         let mut problems: Vec<_> = members.iter().filter_map(role_problem).collect();
         if membership.is_some() && members.iter().any(|member| member.report.role == Role::Standalone) {
-            let names = names(members.iter().filter(|member| member.report.role == Role::Standalone));
+            let names = names(members.iter().filter(|member| member.report.role == Role::Standalone), "and");
             problems.push((format!("{names} reports that it is standalone"), format!("Check the zoo.cfg of {names}.")));
         }
         problems.extend(members.iter().flat_map(other_problems));
@@ -55,7 +55,8 @@ impl Verdict {
             [] => {
                 let advice =
                     "Open the leader's console, or set admin.console.members to tell this server where to ask.";
-                let headline = format!("the ensemble has a leader, but the role of {} is unknown", names(unknown()));
+                let headline =
+                    format!("the ensemble has a leader, but the role of {} is unknown", names(unknown(), "and"));
                 (Level::Uncertain, "Serving", headline, vec![advice.to_owned()])
             }
             [(only, advice)] => (Level::Degraded, "Degraded", only.clone(), vec![advice.clone()]),
@@ -80,7 +81,6 @@ impl Verdict {
         } else {
             "Clients can neither read nor write here until a leader is elected."
         };
-        let missing = names(voters().filter(|member| !member.is_running));
         let (title, headline, advice) = if has_quorum(|member| member.is_running) {
             let advice = "An election takes seconds. If this lasts, check the logs, and that the servers can reach \
                           each other's quorum and election ports.";
@@ -88,16 +88,20 @@ impl Verdict {
         } else {
             let (running, all) = (voters().filter(|member| member.is_running).count(), voters().count());
             let verb = if running == 1 { "is" } else { "are" };
-            let (needed, goal) = match membership.quorums {
-                Quorums::Majority => (format!(", and {} are needed", all / 2 + 1), (all / 2 + 1 - running).to_string()),
-                Quorums::Hierarchical { .. } => (String::new(), "enough".to_owned()),
+            let missing = |conjunction| names(voters().filter(|member| !member.is_running), conjunction);
+            let needed = (membership.quorums == Quorums::Majority).then_some(all / 2 + 1);
+            let goal = match needed.map(|needed| needed - running) {
+                Some(1) => missing("or"),
+                Some(count) => format!("{count} of {}", missing("and")),
+                None => missing("and"),
             };
+            let needed = needed.map(|needed| format!(", and {needed} are needed")).unwrap_or_default();
             let advice = vec![
-                format!("Start {goal} of the missing voters: {missing}. The election then completes by itself."),
+                format!("Start {goal}. The election then completes by itself."),
                 "If they are running, this server is cut off from them. Check the network and their consoles.".into(),
                 "Do not delete any data directory. It may hold the only copy of recent writes.".into(),
             ];
-            ("No quorum", format!("Only {running} of {all} voters {verb} reachable{needed}."), advice)
+            ("No quorum", format!("Only {running} of {all} voting servers {verb} reachable{needed}."), advice)
         };
         Self { level: Level::Critical, title, headline, detail: detail.to_owned(), advice }
     }
@@ -135,14 +139,14 @@ fn tolerance(members: &[MemberState], membership: &Membership) -> String {
         voters().filter(|member| member.report.role.is_in_service()).map(|member| ServerId(member.id)).collect();
     let survives = |lost: &ServerId| membership.contains_quorum(serving.iter().copied().filter(|id| id != lost));
     if !membership.contains_quorum(serving.iter().copied()) {
-        return "Too few voters are known to be in service. Writes may be waiting.".to_owned();
+        return "Too few servers are known to be in service. Writes may be waiting.".to_owned();
     }
     if !serving.iter().all(survives) {
-        return "Clients can read and write, but the next failure of a voter can stop the ensemble.".to_owned();
+        return "Clients can read and write, but one more failure can stop the ensemble.".to_owned();
     }
     let spare = if membership.quorums == Quorums::Majority { serving.len() - (voters().count() / 2 + 1) } else { 1 };
-    let voters = if spare == 1 { "any one voter".to_owned() } else { format!("any {spare} voters") };
-    format!("Clients can read and write. The ensemble survives the failure of {voters}.")
+    let servers = if spare == 1 { "any one server".to_owned() } else { format!("any {spare} servers") };
+    format!("Clients can read and write. The ensemble survives the failure of {servers}.")
 }
 
 /// A problem and its remedy.
@@ -194,12 +198,13 @@ fn other_problems(member: &MemberState) -> Vec<Problem> {
     problems
 }
 
-/// As in "servers 2, 3 and 5".
-fn names<'a>(members: impl Iterator<Item = &'a MemberState>) -> String {
+/// As in "servers 2, 3 and 5" or "server 2 or 3".
+fn names<'a>(members: impl Iterator<Item = &'a MemberState>, conjunction: &str) -> String {
     let ids: Vec<_> = members.map(|member| member.id.to_string()).collect();
+    let noun = if conjunction == "or" { "server" } else { "servers" };
     match &ids[..] {
         [only] => format!("server {only}"),
-        [rest @ .., last] => format!("servers {} and {last}", rest.join(", ")),
+        [rest @ .., last] => format!("{noun} {} {conjunction} {last}", rest.join(", ")),
         [] => String::new(),
     }
 }

@@ -20,12 +20,12 @@ function sessionsView() {
   const columns = () => [
     { title: "Session", cell: (row) => (row.session ? h("a.code", { href: link("session", { id: row.session }) }, row.session) : h("span.muted", null, "none yet")) },
     { title: "Client", cell: (row) => (row.address ? h("span.code", null, row.address) : h("span.muted", null, "not connected here")) },
+    { title: "Last operation", cell: (row) => row.lastOperation },
     sortable("Ephemerals", "ephemerals"),
     sortable("Watched paths", "watches"),
     sortable("Requests", "requests"),
     sortable("Queued", "queued"),
     { title: "Slowest", isNumber: true, cell: (row) => latency(row.latencyMaxUs) },
-    { title: "Last operation", cell: (row) => row.lastOperation },
     { title: "Timeout", isNumber: true, cell: (row) => duration(row.timeoutMs) },
     { title: "Connected", isNumber: true, cell: (row) => row.established && model.state && duration(model.state.wall - row.established) },
   ];

@@ -31,13 +31,12 @@ function openDialog({ title, action, isDangerous, content, submit }) {
 
 function loginDialog(schemes, done) {
   const names = { digest: "digest (as with addauth)", sasl: "SASL DIGEST-MD5" };
-  const isExposed = !isSecureContext;
   openDialog({
     title: "Log in",
     action: "Log in",
     content: [
       h("p.muted", null, "You will see what a ZooKeeper client with these credentials sees from your address."),
-      isExposed && h("p.notice", null, "This page uses plain HTTP, so your password is not encrypted."),
+      !isSecureContext && h("p.notice", null, "This page uses plain HTTP, so your password is not encrypted."),
       field("Scheme", select("scheme", schemes.map((scheme) => [scheme, names[scheme]]))),
       field("User", h("input", { name: "user", required: true, autofocus: true, autocomplete: "username", autocapitalize: "none" })),
       field("Password", h("input", { name: "password", type: "password", autocomplete: "current-password" }),

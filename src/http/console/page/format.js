@@ -95,6 +95,8 @@ function prettyJson(text) {
 /** The permissions in zkCli's order: letter, bit and name. */
 const PERMISSIONS = [["c", 4, "create"], ["d", 8, "delete"], ["r", 1, "read"], ["w", 2, "write"], ["a", 16, "admin"]];
 
+const permissionNames = (perms) => PERMISSIONS.filter(([, bit]) => perms & bit).map(([, , name]) => name).join(", ") || "none";
+
 const aclText = (acl) =>
   acl.map(({ scheme, id, perms }) => `${scheme}:${id}:${PERMISSIONS.map(([letter, bit]) => (perms & bit ? letter : "")).join("")}`).join("\n");
 

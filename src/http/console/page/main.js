@@ -30,7 +30,7 @@ function currentVerdict() {
   ];
   return {
     level: "offline",
-    title: isStarting ? "Starting" : "No contact",
+    title: { STARTING: "Starting", STOPPING: "Stopping", UNRESPONSIVE: "Not responding" }[failure.code] ?? "No contact",
     headline: failure.message,
     detail: `${state ? `The figures below are from ${clock(state.wall)}. ` : ""}The page keeps trying.`,
     advice: isStarting ? [] : advice.filter(Boolean),

@@ -73,17 +73,19 @@ function eventList() {
 const KINDS = [["read", "Reads", 1], ["write", "Writes", 2]];
 
 function overviewView() {
-  const [members, figures, range, events] = [h("ul.members"), h("div.figures"), h("div"), h("div")];
+  const [members, note, figures, range, events] = [h("ul.members"), h("p.footnote"), h("div.figures"), h("div"), h("div")];
   const rates = chart("Requests per second", { format: compact, isFilled: true });
   const latencies = chart("Latency", { format: latency, isLog: true });
   const element = h("div.stack", null,
-    h("h2.unseen", null, "Servers"), members,
+    h("h2.unseen", null, "Servers"), members, note,
     h("div.heading", null, h("h2", null, "Load on this server"), range), figures,
     h("div.columns", null, card("Requests per second", null, rates.element), card("Latency", null, latencies.element)),
     card("Recent events on this server", null, events));
 
   function update() {
     patch(members, model.state.members.map(memberCard));
+    patch(note, model.state.members.some((member) => member.lag != null) &&
+      "The servers report at different moments, so their zxids differ under load. The lag allows for that.");
     patch(figures, keyFigures());
     patch(range, rangeChoice(update));
     patch(events, eventList());

@@ -36,8 +36,8 @@ function requestsView() {
     h("div.heading", null, h("h2", null, "Requests on this server"), range), slow,
     h("div.columns", null, card("Requests per second", null, rates.element), card(title, null, latencies.element)),
     h("div.columns", null, card("By operation", null, operations), card("By stage", null, stages)),
-    h("p.footnote", null, "Select an operation or a stage to chart its latency. In the tables, p50 and p99 are those of a typical " +
-      "interval, and max is the slowest of the whole range. In an ensemble, quorum overlaps log_write and sync."));
+    h("p.footnote", null, "Select a row to chart it. The tables show p50 and p99 of a typical interval, and the maximum of the " +
+      "whole range. In an ensemble, quorum overlaps log_write and sync."));
 
   function summaryTable(label, rows, shown) {
     const select = (row) => h("button.select", {

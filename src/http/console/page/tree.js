@@ -50,9 +50,9 @@ function statCard({ stat, kind, ttlMs }) {
   const owner = kind === "ephemeral" ? h("a.code", { href: link("session", { id: stat.ephemeralOwner }) }, stat.ephemeralOwner) : null;
   return card("Stat", null, facts([
     ["Type", kind], ["Created", dateTime(stat.ctime)], ["Modified", dateTime(stat.mtime)],
-    ["Children", count(stat.numChildren)], ["Data version", count(stat.version)], ["Children version", count(stat.cversion)],
-    ["ACL version", count(stat.aversion)], ["czxid", code(stat.czxid)], ["mzxid", code(stat.mzxid)], ["pzxid", code(stat.pzxid)],
-    ["Owner", owner], ["Time to live", duration(ttlMs)],
+    ["Data version", count(stat.version)], ["Children version", count(stat.cversion)], ["ACL version", count(stat.aversion)],
+    ["Created in (czxid)", code(stat.czxid)], ["Modified in (mzxid)", code(stat.mzxid)], ["Children changed in (pzxid)", code(stat.pzxid)],
+    ["Children", count(stat.numChildren)], ["Owner", owner], ["Time to live", duration(ttlMs)],
   ]));
 }
 
@@ -60,7 +60,7 @@ const aclCard = (znode, editButton) =>
   card("ACL", editButton, table("ACL", [
     { title: "Scheme", cell: (entry) => entry.scheme },
     { title: "Id", cell: (entry) => h("span.code.wrap", null, entry.id) },
-    { title: "Permissions", cell: (entry) => PERMISSIONS.filter(([, bit]) => entry.perms & bit).map(([, , name]) => name).join(", ") || "none" },
+    { title: "Permissions", cell: (entry) => h("span.permissions", null, permissionNames(entry.perms)) },
   ], znode.acl));
 
 function treeView() {
@@ -127,13 +127,14 @@ function treeView() {
       const message = { NOAUTH: "The ACL does not let you see this znode.", NONODE: "This znode does not exist." }[failure.code] ?? failure.message;
       return patch(details, h("section.card", null, h("div.empty", { role: "status" }, failure.code !== "NONODE" && icon("lock"), h("p", null, message), needsLogin && logIn("primary"))));
     }
-    const action = (label, isAllowed, dialog, kind) => user.mayWrite && isAllowed && button(label, () => dialog(znode, show), kind);
+    const shown = znode;
+    const action = (label, isAllowed, dialog, kind) => user.mayWrite && isAllowed && button(label, () => dialog(shown, show), kind);
     patch(details,
       h("div.heading", null, h("h2.code.wrap", null, path.split("/").at(-1) || "/"), h("div.actions", null,
         !user.mayWrite && h("span.muted", { title: "Set admin.console.write=true to enable editing." }, "Editing is off"),
         action("Create child", znode.may.create && znode.kind !== "ephemeral", createDialog),
         action("Delete", path !== "/" && !znode.stat.numChildren, deleteDialog, "caution"))),
-      dataCard(znode, format, (chosen) => ((format = chosen), render()), action("Edit data", znode.may.write && znode.may.read, dataDialog)),
+      dataCard(znode, format, (chosen) => ((format = chosen), znode && render()), action("Edit data", znode.may.write && znode.may.read, dataDialog)),
       statCard(znode), aclCard(znode, action("Edit ACL", znode.may.admin, aclDialog)));
   }
 
