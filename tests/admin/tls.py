@@ -18,6 +18,7 @@ from tests.admin.cases import admin_address, run_cases, status, zoo_server
 from tests.admin.web import admin_keys, fetch
 from tests.faults.common import WAIT_SECONDS_MAX, Client, Gone, new_server, wait_for
 from tests.lib.ensemble import Ensemble
+from tests.lib.frames import Op, set_watches_body
 from tests.lib.servers import free_port
 
 HSTS = "Strict-Transport-Security"
@@ -166,13 +167,20 @@ def few_descriptors():
 
 
 def small_address_space():
-    """Under the smallest `ulimit -v`, the HTTP threads leave enough address space for writes."""
+    """Under the smallest `ulimit -v`, the HTTP threads leave enough address space for writes, and an oversized listing fails."""
     limit = str(512 << 20)
     with started({"tickTime": 100, "zoo.shards": 1}, launch=["--limit", "AS", limit, limit]) as server:
         paths = [f"/commands/{name}" for name in ("mntr", "cons", "dirs", "envi", "conf", "srvr")] * 10
         with ThreadPoolExecutor(8) as pool:
             assert set(pool.map(lambda path: fetch(server, path).status, paths)) == {200}
         assert server.status("VmSize") < 384, f"{server.status('VmSize')} MiB; writes are refused above three quarters of the limit"
+        # The watches take 1 MB, but their list repeats each path for each session.
+        watchers = [Client(server) for _ in range(20)]
+        for watcher in watchers:
+            watcher.ask(Op.SET_WATCHES, set_watches_body(0, exist=[f"/{number:0990}" for number in range(1000)]))
+        assert b"would not fit in memory" in fetch(server, "/commands/watches").body
+        for watcher in watchers:
+            watcher.end()
         server.check_healthy()
 
 
