@@ -195,6 +195,22 @@ mod tests {
     }
 
     #[test]
+    fn members_agree_on_the_id_of_a_restored_history() {
+        let file = u64::MAX - 5;
+        let first = HistoryId::UNKNOWN.after_restore(file, true);
+        for before in
+            [HistoryId::beginning_at(9, 9), HistoryId::of_existing_data(file), first.after_restore(1 << 60, true)]
+        {
+            assert_eq!(before.after_restore(file, true), first);
+        }
+        assert!(first.is_restored() && !HistoryId::of_existing_data(first.0 << 1).is_restored());
+        assert_eq!(first.after_restore(file, false), first, "the last member joins the others");
+        let again: Vec<_> =
+            std::iter::successors(Some(first), |id| Some(id.after_restore(file, true))).take(257).collect();
+        assert!(again[1..256].iter().all(|id| id.is_restored() && *id != first) && again[256] == first);
+    }
+
+    #[test]
     fn only_a_history_with_a_known_beginning_can_be_younger() {
         let [first, second] = [(1_700_000_000_000, u64::MAX), (1_700_000_000_016, 0)]
             .map(|(ms, random)| HistoryId::beginning_at(ms, random));

@@ -15,8 +15,8 @@ use super::settings::{Settings, canonical};
 /// Replaces hidden text. Its length does not depend on that text.
 const MASK: &str = "********";
 
-/// Parts of the names of keys whose values are secret, in lower case.
-const SECRET_WORDS: [&str; 2] = ["password", "superdigest"];
+/// The endings of the known keys whose values are secret, in lower case. A password may be set as a path by mistake.
+const SECRET_ENDINGS: [&str; 3] = ["password", "passwordpath", "superdigest"];
 
 /// Keys that end with a number or a name, and whose values are harmless.
 const FAMILIES: [&str; 5] = ["server", "group", "weight", "authProvider", "superUser"];
@@ -60,14 +60,14 @@ fn shown(key: &str, value: &str) -> Shown {
     });
     if !is_numbered && key != "superUser" && !keys::known_keys().any(|known| known == key) {
         // Patterns such as `ssl.*` also match keys that this server has never seen.
-        let is_in_pattern = matches!(keys::effect(key), Effect::None(kind) | Effect::NoneUnlessFalse(kind) if kind != NoticeKind::Unknown);
+        let is_in_pattern = !matches!(keys::effect(key), Effect::Acts | Effect::None(NoticeKind::Unknown));
         let is_name = key.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };
     }
     let key = key.to_ascii_lowercase();
     // Properties files have no comments after a value, but people write them. A missing line break adds a `=`.
     let has_more = value.contains(['#', '=']);
-    if has_more || SECRET_WORDS.iter().any(|word| key.contains(word)) { Shown::Key } else { Shown::KeyAndValue }
+    if has_more || SECRET_ENDINGS.iter().any(|end| key.ends_with(end)) { Shown::Key } else { Shown::KeyAndValue }
 }
 
 /// Masks a properties file. Every line keeps its number, and lines without secrets stay as they are.

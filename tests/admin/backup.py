@@ -5,8 +5,10 @@ import glob
 import hashlib
 import os
 import socket
+import ssl
 from concurrent.futures import ThreadPoolExecutor
 
+from tests import ROOT
 from tests.admin.oracle import HAS_BACKUP_COMMANDS, add_admin_ports, command, standalone, wait, wait_for_admin
 from tests.lib.client import Client, Gone
 from tests.lib.ensemble import Ensemble
@@ -103,6 +105,20 @@ def authorization():
         assert (status("digest bob:wrong"), status("ip"), status("ip 10.0.0.1")) == (403, 403, 403)
         assert status("ip", [(ALL, "ip", "127.0.0.0/8")]) == 200
         assert command(server, "restore", headers=SUPER).status == 405
+
+
+def certificates():
+    store = lambda name: os.path.join(ROOT, "tests", "stores", name)
+    subjects = dict(line.rstrip("\n").split("\t") for line in open(store("subjects.txt")))
+    keys = {"admin.portUnification": "true", "admin.needClientAuth": "true", "ssl.quorum.keyStore.location": store("server.pem"),
+            "ssl.quorum.trustStore.location": store("trust.pem"), "X509AuthenticationProvider.superUser": subjects["client_self.pem"]}
+    with standalone("zoo", keys) as server:
+        for certificate, status in ("client.pem", 403), ("client_self.pem", 200):
+            tls = ssl.create_default_context(cafile=store("ca.pem"))
+            tls.load_cert_chain(store(certificate))
+            assert command(server, "snapshot", headers={"Authorization": "x509"}, tls=tls).status == status
+        assert command(server, "snapshot", headers={"Authorization": "x509"}).status == 401
+        assert command(server, "monitor").json()["insecure_admin_count"] == 2
 
 
 def limits():
@@ -271,4 +287,4 @@ def ensemble_restore():
         assert_all_have(foreign[0])
 
 
-CASES = [authorization, limits, round_trip, kill_during_restore, exchange_with_apache, ensemble_restore]
+CASES = [authorization, certificates, limits, round_trip, kill_during_restore, exchange_with_apache, ensemble_restore]

@@ -157,6 +157,32 @@ fn an_epoch_that_was_accepted_before_is_not_counted_and_an_older_one_is_refused(
 }
 
 #[test]
+fn members_join_only_if_both_or_neither_were_restored() {
+    use crate::ids::HistoryId;
+    use crate::wire::quorum::LeaderInfo;
+    let (old, unknown) = (HistoryId(7), HistoryId::UNKNOWN);
+    let [restored, other] = [1 << 60, 2 << 60].map(|file| old.after_restore(file, true));
+    // The result is `None` for a refusal, or whether the learner needs a snapshot.
+    for (history, is_newly_restored, leaders, expected) in [
+        (restored, true, restored, Some(false)),
+        (restored, true, old, None),
+        (restored, true, unknown, None),
+        (restored, true, other, None),
+        (old, false, restored, None),
+        (other, false, restored, None),
+        (unknown, false, restored, Some(true)),
+        (restored, false, unknown, Some(false)),
+    ] {
+        let options = Options { history, is_newly_restored, ..options() };
+        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(3), Epoch(3), zxid(3, 9));
+        learner.connected(NOW);
+        let info = QuorumPacket::with_data(PacketType::LEADERINFO, START, LeaderInfo::to_bytes(leaders));
+        let is_refused = is_abandoned(&feed(&mut learner, [info]), "not restored from the same snapshot");
+        assert_eq!((!is_refused).then(|| learner.is_of_another_history()), expected, "{history:?} {leaders:?}");
+    }
+}
+
+#[test]
 fn a_leader_before_zab_1_0_is_refused_clearly() {
     let mut learner = Learner::new(options(), NOW, false, ServerId(1), Epoch(4), Epoch(3), zxid(3, 9));
     learner.connected(NOW);
