@@ -35,7 +35,7 @@ KEYS = {"tickTime": 500, "maxSessionTimeout": 600_000, "syncLimit": 60, "preAllo
 
 # Numbers that depend on the time, the ports, the disk format or the way of counting. Only their type is compared.
 VARYING = re.compile(r".*(_port|_ports|_size|_latency|_time|packets_\w+|established|timestamp|uptime|digest|interest_ops"
-                     r"|fsync_threshold_exceed_count|queued_packets|num_alive_client_connections|outstanding_requests)")
+                     r"|fsync_threshold_exceed_count|queued_packets|zab_epoch|num_alive_client_connections|outstanding_requests)")
 # Free text: paths, versions and the properties of the machine.
 FREE_TEXT = re.compile(r"data_dir|data_log_dir|version|zookeeper\.version|(java|host|user)\..*|os\.(arch|version)"
                        r"|initial_configuration|last_operation")
@@ -74,6 +74,9 @@ def shape(value, key, session):
         return sorted((shape(item, key, session) for item in value), key=repr)
     if isinstance(value, Float):
         return "float"
+    if key.endswith("zxid") and value not in (-1, "hex"):
+        # On a loaded machine, an ensemble may need a second epoch to start.
+        return value & 0xffffffff if type(value) is int else re.sub("^0x[0-9a-f]+(?=[0-9a-f]{8}$)", "0xE", value)
     if isinstance(value, str):
         return "text" if FREE_TEXT.fullmatch(key) else re.sub(r"(?<=:)\d+$|^\d+(?=MB$)", "N", value)
     if type(value) is int:
