@@ -44,6 +44,10 @@ names! {
         SlowSyncs = "fsync_threshold_exceed_count",
         /// Transactions whose digest differed from the tree's.
         DigestMismatches = "digest_mismatches_count",
+        /// Records written to the audit log since the server started.
+        AuditWritten = "audit_written_count",
+        /// Records that the audit log has dropped since the server started.
+        AuditDropped = "audit_dropped_count",
         /// Connections closed because too many TLS handshakes were in progress.
         TlsHandshakesExceeded = "tls_handshake_exceeded",
         /// Failed TLS handshakes.
@@ -214,11 +218,17 @@ impl Latency {
 ///
 /// A metric exists once it is declared or recorded. Other metrics are not reported, because an unmeasured zero would be
 /// misleading.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Figures {
     counters: [Option<u64>; Counter::ALL.len()],
     measures: [Option<Tally>; Measure::ALL.len()],
     latencies: [Option<Histogram>; Latency::ALL.len()],
+}
+
+impl Default for Figures {
+    fn default() -> Self {
+        Self { counters: [None; _], measures: [None; _], latencies: [const { None }; _] }
+    }
 }
 
 impl Figures {

@@ -16,6 +16,7 @@ use crate::config::{self, Config};
 use crate::http::HttpServer;
 use crate::rt::limits;
 use crate::rt::signal::{self, Signal};
+use crate::server::audit::AuditLog;
 use crate::server::node::Server;
 
 /// Runs the server until it is stopped or fails.
@@ -23,7 +24,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     end_with_any_panic();
     match start(args) {
         Ok(None) => ExitCode::SUCCESS,
-        Ok(Some(Started { server, http: _http, banner })) => serve(server, &banner),
+        Ok(Some(Started { server, http: _http, audit: _audit, banner })) => serve(server, &banner),
         Err(failure) => {
             failure.complain();
             ExitCode::from(failure.code)
@@ -51,6 +52,7 @@ fn end_with_any_panic() {
 struct Started {
     server: Server,
     http: Option<HttpServer>,
+    audit: Option<AuditLog>,
     banner: String,
 }
 
@@ -64,6 +66,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         say(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
+    let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
     check_address_space(limits::address_space().map_or(u64::MAX, |limit| limit.soft))?;
     warn_of_exposed_ports(&config);
     // Health checks need an answer while an import or the recovery runs.
@@ -83,7 +86,9 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     if let Some(ensemble) = &mut options.ensemble {
         ensemble.replica.is_new = is_marked && !has_lost_log;
     }
+    options.audit = audit.as_ref().map(AuditLog::queue);
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
+    audit.iter().for_each(AuditLog::record_start);
     config::expect_log(&storage.data_dir, &storage.data_log_dir);
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(
@@ -99,7 +104,16 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     } else {
         banner(&config, address, secure, server.is_direct(), &urls)
     };
-    Ok(Some(Started { server, http, banner }))
+    Ok(Some(Started { server, http, audit, banner }))
+}
+
+fn open_audit_log(config: &config::AuditConfig) -> Result<AuditLog, Failure> {
+    AuditLog::open(&config.options(logging::is_json())).map_err(|error| {
+        let problem = format!("cannot open the audit log {}: {error}", config.destination);
+        let advice =
+            "set log.dir or auditlog.file to a place that the server may write, or set zoo.audit.output=stdout";
+        Failure::new(EXIT_FAILED, problem, None, Some(advice))
+    })
 }
 
 /// Minimum address space, which includes the space that threads reserve but do not use. With less, the server fails at

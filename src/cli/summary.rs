@@ -33,6 +33,7 @@ pub(super) fn banner(
 ) -> String {
     let reach = reachable(address);
     let urls: String = urls.iter().map(|(name, url)| format!("{name:<12}{url}\n  ")).collect();
+    let audit = audit_line(config);
     let place = |address: SocketAddr| {
         if address.ip().is_unspecified() {
             format!("all interfaces, port {}", address.port())
@@ -53,7 +54,7 @@ pub(super) fn banner(
          listens on  {listens}\n  \
          data in     {}{cached}\n  \
          cores       {}\n  \
-         {urls}reach it    zoo-server shell {tls}-server {reach}\n",
+         {audit}{urls}reach it    zoo-server shell {tls}-server {reach}\n",
         folders(config),
         cores(config)
     )
@@ -93,6 +94,10 @@ fn ensemble(config: &Config) -> Option<String> {
     Some(format!("server.{}, voters: {voters}{others}", quorum.my_id))
 }
 
+fn audit_line(config: &Config) -> String {
+    config.audit.as_ref().map(|audit| format!("audit log   {}\n  ", audit.destination)).unwrap_or_default()
+}
+
 fn cores(config: &Config) -> String {
     let cores = &config.cores;
     let shards: Vec<_> = cores.shards.iter().map(usize::to_string).collect();
@@ -108,6 +113,7 @@ fn cores(config: &Config) -> String {
 pub(super) fn check_text(config: &Config) -> String {
     let session = &config.session;
     let ensemble = ensemble(config).map(|ensemble| format!("ensemble    {ensemble}\n  ")).unwrap_or_default();
+    let audit = audit_line(config);
     let secure = config.security.tls.as_ref().and_then(|tls| tls.listen);
     let listens: Vec<_> =
         [config.client.listen.map(|listen| listen.to_string()), secure.map(|listen| format!("{listen} with TLS"))]
@@ -119,7 +125,7 @@ pub(super) fn check_text(config: &Config) -> String {
          {ensemble}listens on  {}\n  \
          data in     {}\n  \
          cores       {}\n  \
-         sessions    {} to {} ms, tick {} ms",
+         {audit}sessions    {} to {} ms, tick {} ms",
         listens.join("; "),
         folders(config),
         cores(config),

@@ -92,6 +92,7 @@ impl Config {
             sync_warning: Duration::from_millis(self.storage.sync_warning_ms),
             tree,
             ensemble: self.quorum.as_ref().map(|quorum| quorum.options(self, record_len_max)),
+            audit: None,
             fault: None,
         }
     }

@@ -71,6 +71,9 @@ const PROTECTIONS: &[(&str, &str)] =
 /// Properties of Apache's loggers begin with one of these.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
 
+/// The properties of Apache's loggers that locate the audit log.
+const AUDIT_FILE: &[&str] = &["auditlog.file", "log.dir"];
+
 /// Flags for monitoring that does not work with this server, which runs without a Java virtual machine.
 const MONITORING: &[&str] = &["-javaagent", "-Dcom.sun.management.jmxremote"];
 
@@ -223,7 +226,7 @@ fn settings(flags: &str) -> impl Iterator<Item = (&str, &str, &str)> {
         let is_member = ["server.", "group", "weight", "quorum.auth.", "metricsProvider.", "jvm.pause."]
             .iter()
             .any(|family| key.starts_with(family));
-        let is_of_logger = LOGGERS.iter().any(|family| key.starts_with(family));
+        let is_of_logger = LOGGERS.iter().any(|family| key.starts_with(family)) && !AUDIT_FILE.contains(&key);
         (!is_of_logger && !is_member && !FILE_ONLY.contains(&key)).then_some((flag, key, value))
     })
 }
@@ -241,11 +244,12 @@ mod tests {
         let flags = "-Xmx1g -Dzookeeper.log.dir=/var/log -Dzookeeper.snapCount=7\n-Djava.security.auth.login.config=/j=.conf \
                      -Dzookeeper.dataDir=/x -Dreadonlymode.enabled=true -Dfile.encoding=UTF-8 -Dzookeeper.server.1=a:1:2 \
                      -Dzookeeper.ssl.keyStore.type=JKS -Dzookeeper.authProvider.1=x.Y -Dzookeeper.kinit -ea -DclientPort=5 \
-                     -Dzookeeper.superDigset=typo";
+                     -Dzookeeper.superDigset=typo -Dzookeeper.log.file=z.log";
         let found: Vec<_> = settings(flags).map(|(_, key, value)| (key, value)).collect();
         assert_eq!(
             found,
             [
+                ("log.dir", "/var/log"),
                 ("snapCount", "7"),
                 ("java.security.auth.login.config", "/j=.conf"),
                 ("readonlymode.enabled", "true"),

@@ -67,6 +67,8 @@ pub(super) const ACTS: &[&str] = &[
     "admin.serverAddress",
     "admin.serverPort",
     "allowSaslFailedClients",
+    "audit.enable",
+    "auditlog.file",
     "autopurge.purgeInterval",
     "autopurge.snapRetainCount",
     "client.portUnification",
@@ -105,6 +107,7 @@ pub(super) const ACTS: &[&str] = &[
     "letAnySaslUserDoX",
     "localSessionsEnabled",
     "localSessionsUpgradingEnabled",
+    "log.dir",
     "maxClientCnxns",
     "maxCnxns",
     "maxSessionTimeout",
@@ -169,6 +172,11 @@ pub(super) const ACTS: &[&str] = &[
     "znode.container.maxNeverUsedIntervalMs",
     "znode.container.maxPerMinute",
     // Keys specific to this server.
+    "zoo.audit.format",
+    "zoo.audit.maxBackups",
+    "zoo.audit.maxFileSizeInKb",
+    "zoo.audit.output",
+    "zoo.audit.queueSizeInKb",
     "zoo.log.core",
     "zoo.quorum.acceptUnknown",
     "zoo.replica.core",
@@ -180,7 +188,7 @@ pub(super) const ACTS: &[&str] = &[
 
 /// Security keys that are ignored. A key is not listed here if ignoring it would admit unchecked clients. Such a key
 /// either takes effect or is an error (see `load`).
-const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "audit.enable", "fips-mode"];
+const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "fips-mode"];
 
 const NOT_BUILT: &[&str] = &[
     "audit.impl.class",

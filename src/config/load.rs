@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use super::access::AccessConfig;
+use super::audit::AuditConfig;
 use super::client::ClientConfig;
 use super::cores::{Cores, Machine};
 use super::ensemble::{MemberLine, is_member_key};
@@ -162,6 +163,7 @@ fn assemble(
     let security = security::load(&mut settings, secure_listen)?;
     let access = AccessConfig::read(&mut settings, &security)?;
     let http = HttpConfig::read(&mut settings)?;
+    let audit = AuditConfig::read(&mut settings)?;
     let tree = TreeConfig::read(&mut settings)?;
     let cores = Cores::read(&mut settings, machine, &storage.data_log_dir)?;
     if tree.extended_types && my_id.is_some_and(|id| id > 254) {
@@ -175,7 +177,7 @@ fn assemble(
     #[cfg(test)]
     tests::READ.with(|read| read.borrow_mut().clone_from(settings.read()));
     let notices = Notices(settings.notices);
-    Ok(Config { client, session, access, security, http, tree, storage, cores, my_id, quorum, notices })
+    Ok(Config { client, session, access, security, http, audit, tree, storage, cores, my_id, quorum, notices })
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@
 //! an entry in `keys` and in the configuration guide.
 
 mod access;
+mod audit;
 mod client;
 mod client_tls;
 mod cores;
@@ -56,6 +57,7 @@ mod stores;
 mod tree;
 
 pub use access::AccessConfig;
+pub use audit::AuditConfig;
 pub use client::ClientConfig;
 pub use client_tls::{ClientSource, PRIVATE_KEY, client_tls};
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX, parse_list as parse_core_list};
@@ -88,6 +90,8 @@ pub struct Config {
     pub security: SecurityConfig,
     /// The admin server and the Prometheus port.
     pub http: HttpConfig,
+    /// The audit log, if it is enabled.
+    pub audit: Option<AuditConfig>,
     /// Features of the data tree.
     pub tree: TreeConfig,
     /// Where and how data is kept.

@@ -16,6 +16,7 @@
 //! | [`read_only`] | the same folder for other threads and processes, which only read |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`exchange`] | atomically swaps two folders |
+//! | [`log_file`] | a text file that is rotated by size |
 //! | [`faulty`] | disk fault injection |
 //! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`interrupts`] | the core that a disk interrupts |
@@ -32,6 +33,7 @@ pub mod inbox;
 pub mod interrupts;
 pub mod limits;
 pub mod listener;
+pub mod log_file;
 pub mod memory;
 mod open_sockets;
 pub mod poller;

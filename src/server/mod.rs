@@ -19,9 +19,11 @@
 //! | `log_thread` | the thread that owns the disk |
 //! | `disk_watch` | warnings about a slow or hanging disk |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
+//! | [`audit`] | the audit log |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
+pub mod audit;
 mod backlog;
 mod disk_watch;
 pub mod embedded;

@@ -429,6 +429,7 @@ impl Server {
             disk_watch,
             sync_warning: options.sync_warning,
             is_monitored: options.shard.is_monitored(),
+            audit: options.audit.take(),
         };
         let (replica_inbox, shard_inboxes) = (inboxes.replica, inboxes.shards);
         let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox };

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::audit;
 use crate::admin;
 use crate::ids::ServerId;
 use crate::pipeline;
@@ -62,6 +63,8 @@ pub struct Options {
     pub tree: tree::Options,
     /// Ensemble options; `None` for a standalone server.
     pub ensemble: Option<EnsembleOptions>,
+    /// Receives the records of the audit log; `None`: no auditing.
+    pub audit: Option<Arc<audit::Queue>>,
     /// Makes the n-th disk write or sync fail. Only for tests that run real processes.
     pub fault: Option<crate::rt::faulty::Fault>,
 }
@@ -123,6 +126,7 @@ impl Options {
             tree: tree::Options { hash_seed, digest_enabled: true, owners: pipeline.owners() },
             pipeline,
             ensemble: None,
+            audit: None,
             fault: None,
         }
     }

@@ -8,8 +8,9 @@ use std::ops::Deref;
 
 use super::map::AHEAD_MAX;
 use super::writer::{Change, Tree};
-use super::znode::split_path;
+use super::znode::{Znode, split_path};
 use crate::ids::{SessionId, Zxid};
+use crate::wire::error_code::ErrorCode;
 
 impl Tree {
     /// Deletes the znodes that the record lists, and then the session's remaining ephemerals.
@@ -20,13 +21,19 @@ impl Tree {
         zxid: Zxid,
         changes: &mut Vec<Change>,
     ) {
-        self.delete_all(listed, zxid, changes);
+        self.delete_all(listed, session, zxid, changes);
         let left = self.take_ephemerals(session);
-        self.delete_all(&left, zxid, changes);
+        self.delete_all(&left, session, zxid, changes);
     }
 
     /// Deletes znodes in the given order and ignores missing ones.
-    fn delete_all(&mut self, paths: &[impl Deref<Target = str>], zxid: Zxid, changes: &mut Vec<Change>) {
+    fn delete_all(
+        &mut self,
+        paths: &[impl Deref<Target = str>],
+        session: SessionId,
+        zxid: Zxid,
+        changes: &mut Vec<Change>,
+    ) {
         changes.reserve(2 * paths.len());
         for together in paths.chunks(AHEAD_MAX) {
             // Prefetching does not pay off for a partial chunk.
@@ -34,9 +41,33 @@ impl Tree {
                 self.look_ahead(together);
             }
             for path in together {
-                let _ = self.delete(path, zxid, changes);
+                let _ = self.delete_ephemeral(path, session, zxid, changes);
             }
         }
+    }
+
+    /// Deletes an ephemeral of a session that ends in several transactions. The record does not name the session.
+    pub(super) fn delete_in_step(
+        &mut self,
+        path: &str,
+        zxid: Zxid,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), ErrorCode> {
+        let owner = self.head.znode(path).and_then(Znode::owner).unwrap_or(SessionId::NONE);
+        self.delete_ephemeral(path, owner, zxid, changes)
+    }
+
+    fn delete_ephemeral(
+        &mut self,
+        path: &str,
+        owner: SessionId,
+        zxid: Zxid,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), ErrorCode> {
+        let deletion = changes.len();
+        self.delete(path, zxid, changes)?;
+        changes[deletion].ended_session = owner;
+        Ok(())
     }
 
     /// Prefetches for deleting these znodes. Assumes that most have the same parent as the first.

@@ -108,6 +108,8 @@ pub struct Change {
     pub tables: Tables,
     /// Bytes of data that a create or setData wrote, for metrics. Otherwise 0.
     pub data_len: u32,
+    /// The session whose end deleted this ephemeral znode, for the audit log. Otherwise [`SessionId::NONE`].
+    pub ended_session: SessionId,
 }
 
 /// The single writer of the tree. Owns its newest state, the head.
@@ -124,6 +126,12 @@ pub struct Tree {
 
 /// The resulting stat, if any, or the reason why the transaction failed.
 type Outcome = Result<Option<Stat>, ErrorCode>;
+
+/// Whether a deletion belongs to a session end that takes several transactions. Such a deletion has no session. Expired
+/// containers have none either, but their operation is `deleteContainer`.
+fn is_ending_step(header: &TxnHeader) -> bool {
+    header.session == SessionId::NONE && header.op == OpCode::DELETE
+}
 
 impl Tree {
     /// The initial tree: the root, `/zookeeper`, and its children `quota` and `config`.
@@ -313,6 +321,7 @@ impl Tree {
                 }
                 stat.map(Some)
             }
+            Txn::Delete { path } if is_ending_step(header) => self.delete_in_step(path, zxid, changes).map(|()| None),
             Txn::Delete { path } => self.delete(path, zxid, changes).map(|()| None),
             Txn::SetData { path, data, version } => self.set_data(path, *data, *version, zxid, time, changes).map(Some),
             Txn::SetAcl { path, acl, version } => self.set_acl(path, acl, *version).map(Some),
@@ -410,8 +419,16 @@ impl Tree {
         }
         self.count_usage(&path, -1, -(bytes as i64));
 
-        let event = EventType::NodeDeleted;
-        changes.push(Change { event, path, zxid, acl: acl_entry, tables: Tables::DataThenChild, data_len: 0 });
+        let (event, ended_session) = (EventType::NodeDeleted, SessionId::NONE);
+        changes.push(Change {
+            event,
+            path,
+            zxid,
+            acl: acl_entry,
+            tables: Tables::DataThenChild,
+            data_len: 0,
+            ended_session,
+        });
         changes.push(self.change(EventType::NodeChildrenChanged, parent_path, zxid, parent_acl, Tables::Child));
         Ok(())
     }
@@ -625,7 +642,15 @@ impl Tree {
     }
 
     fn change(&self, event: EventType, path: SharedStr, zxid: Zxid, acl: AclId, tables: Tables) -> Change {
-        Change { event, path, zxid, acl: Arc::clone(self.head.acl(acl)), tables, data_len: 0 }
+        Change {
+            event,
+            path,
+            zxid,
+            acl: Arc::clone(self.head.acl(acl)),
+            tables,
+            data_len: 0,
+            ended_session: SessionId::NONE,
+        }
     }
 }
 

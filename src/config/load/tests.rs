@@ -308,7 +308,7 @@ fn adjustments_are_apaches() {
 fn keys_without_effect_are_named_once() {
     let config = with(
         "syncEnabled=false\nobserverMasterPort=9090\nleaderServes=yes\ncommitLogCount=5\nflushDelay=1\n\
-         snapcount=5\nnoSuchKey=1\naudit.enable=true\nforceSync=no\nsslQuorum=true\nmetricsProvider.httpsPort=7000",
+         snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\nmetricsProvider.httpsPort=7000",
     )
     .load()
     .unwrap();
@@ -318,7 +318,7 @@ fn keys_without_effect_are_named_once() {
         [
             "zoo.cfg:11: forceSync: writes are acknowledged before they are durable: a power failure loses acknowledged \
              writes",
-            "ignored, this server does not provide this protection: audit.enable",
+            "ignored, this server does not provide this protection: fips-mode",
             "ignored, not supported yet: metricsProvider.httpsPort, observerMasterPort",
             "ignored on a standalone server: commitLogCount, leaderServes, sslQuorum",
             "ignored, does not apply to this server: flushDelay",

@@ -15,6 +15,7 @@ use self::output::{ClientPorts, Output};
 pub(super) use self::stopwatch::Recovery;
 use self::stopwatch::Stopwatch;
 use super::acceptor::ClientPlaces;
+use super::audit::{self, Recorder};
 use super::disk_watch::{DiskWatch, HangWatch};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::meters::Meters;
@@ -52,6 +53,8 @@ pub(super) struct Wiring {
     pub(super) sync_warning: Duration,
     /// Whether `mntr` is allowed.
     pub(super) is_monitored: bool,
+    /// The queue of the audit log, if it is enabled.
+    pub(super) audit: Option<Arc<audit::Queue>>,
 }
 
 /// The additional wiring of an ensemble member.
@@ -79,6 +82,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         }
         let now = Now { instant: clock::now(), wall: clock::wall() };
         shell.woken = now.instant;
+        shell.output.audit(|audit| audit.begin_turn(now));
         if messages.drain(..).try_for_each(|message| shell.receive(now, message)).is_break() {
             // Acknowledge nothing that is not durable. The shards close their connections and the server stops.
             break LogCommand::Crash;
@@ -139,6 +143,7 @@ impl Shell {
             log: wiring.log,
             watch: Stopwatch::new(&wiring.recovery, replica.published_version().zxid(), started),
             meters: wiring.is_monitored.then(Meters::default),
+            recorder: wiring.audit.map(|queue| Recorder::new(queue, Now { instant: started, wall: clock::wall() })),
             peers,
             client_ports,
             shared: wiring.shared,
@@ -203,7 +208,10 @@ impl Shell {
     /// Passes a message to the replica. Breaks if the server must stop at once.
     fn receive(&mut self, now: Now, message: ToReplicaInbox) -> ControlFlow<()> {
         match message {
-            ToReplicaInbox::Shard(batch) => self.replica.handle(now, Event::Shard(batch)),
+            ToReplicaInbox::Shard(batch) => {
+                self.output.audit(|audit| audit.received(&batch));
+                self.replica.handle(now, Event::Shard(batch));
+            }
             ToReplicaInbox::Log(LogMessage::Report(report)) => {
                 self.output.watch.reported(&report, now.instant);
                 if let Report::Durable { through, took } = report {
@@ -271,5 +279,6 @@ impl Shell {
         }
         self.output.perform(&mut self.replica).await;
         self.output.grant_lease(self.replica.serves_until()).await;
+        self.output.audit(Recorder::end_turn);
     }
 }

@@ -7,11 +7,12 @@ use super::stopwatch::Stopwatch;
 use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{HostPort, Membership};
-use crate::replica::message::{Question, ToShard};
+use crate::replica::message::{Part, Question, ToShard};
 use crate::replica::{Action, Replica};
 use crate::rt::clock;
 use crate::rt::inbox::Sender;
 use crate::server::acceptor::ClientPlaces;
+use crate::server::audit::Recorder;
 use crate::server::messages::LogCommand;
 use crate::server::meters::Meters;
 use crate::server::options::PeerOptions;
@@ -30,6 +31,7 @@ pub(super) struct Output {
     pub(super) log: Sender<LogCommand>,
     pub(super) watch: Stopwatch,
     pub(super) meters: Option<Meters>,
+    pub(super) recorder: Option<Recorder>,
     pub(super) peers: Option<Peers>,
     pub(super) client_ports: Option<ClientPorts>,
     pub(super) shared: Arc<SharedCounts>,
@@ -110,7 +112,10 @@ impl Output {
                 self.watch.add_to(ask.question, gathered);
                 match ask.question {
                     Question::ResetStats => self.measure(Meters::reset),
-                    Question::Stats => self.measure(|meters| gathered.parts.extend(meters.parts())),
+                    Question::Stats => {
+                        self.measure(|meters| gathered.parts.extend(meters.parts()));
+                        self.audit(|audit| gathered.parts.push(Part(Arc::new(audit.figures()))));
+                    }
                     _ => {}
                 }
             }
@@ -120,11 +125,13 @@ impl Output {
                 }
                 if shard + 1 == self.shards.len() {
                     self.measure(|meters| meters.published(published));
+                    self.audit(|audit| audit.published(published));
                 }
             }
             ToShard::Standing(standing, version) => {
                 if shard == 0 {
                     self.watch.role_changed(*standing, clock::now());
+                    self.audit(Recorder::role_ended);
                 }
                 self.announce(version);
             }
@@ -148,6 +155,12 @@ impl Output {
     pub(super) fn measure(&mut self, record: impl FnOnce(&mut Meters)) {
         if let Some(meters) = &mut self.meters {
             record(meters);
+        }
+    }
+
+    pub(super) fn audit(&mut self, record: impl FnOnce(&mut Recorder)) {
+        if let Some(recorder) = &mut self.recorder {
+            record(recorder);
         }
     }
 

@@ -1,0 +1,96 @@
+//! The user names of each connection (Apache's `AuthUtil.getUsers`).
+//!
+//! A connection may have 128 KiB of identities. Repeating them in every line would let tiny requests fill the disk.
+//! Cutting the list would let a client hide its real name among others. So lines have a short list, and each further
+//! name appears once, in the first line after the client has added it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+
+use super::record::Client;
+use crate::replica::message::{ConnectionId, Write};
+use crate::wire::acl::Id;
+
+/// Maximum length of the names that every line repeats.
+const REPEATED_BYTES_MAX: usize = 512;
+
+/// Ends a list that omits names.
+const OMITTED: &str = "...";
+
+/// The last audited connection of each slot. The slots bound its size, so it needs no cleanup.
+#[derive(Default)]
+pub(super) struct Clients(HashMap<(u8, u32), Known>);
+
+struct Known {
+    connection: ConnectionId,
+    /// Each of these has appeared in a line.
+    identities: Arc<[Id<'static>]>,
+    client: Arc<Client>,
+}
+
+/// The sender of a request.
+pub(super) struct Sender {
+    /// For the request's first line.
+    pub(super) first: Arc<Client>,
+    /// For the further lines of a `multi`.
+    pub(super) further: Arc<Client>,
+}
+
+impl Sender {
+    /// For a request that may have no line. It must not use up the only appearance of a name.
+    pub(super) fn abbreviated(write: &Write) -> Self {
+        Self::repeating(describe(write, |_| false))
+    }
+
+    fn repeating(client: Arc<Client>) -> Self {
+        Self { first: client.clone(), further: client }
+    }
+}
+
+impl Clients {
+    /// The sender of a request that will have at least one line.
+    pub(super) fn sender(&mut self, write: &Write) -> Sender {
+        let Write { connection, identities, .. } = write;
+        let slot = (connection.shard, connection.slot);
+        let known = self.0.get(&slot).filter(|known| known.connection == *connection);
+        if let Some(known) = known.filter(|known| Arc::ptr_eq(&known.identities, identities)) {
+            return Sender::repeating(known.client.clone());
+        }
+        let logged: BTreeSet<_> = known.iter().flat_map(|known| known.identities.iter()).collect();
+        let (first, further) = (describe(write, |id| !logged.contains(id)), describe(write, |_| false));
+        self.0.insert(slot, Known { connection: *connection, identities: identities.clone(), client: further.clone() });
+        Sender { first, further }
+    }
+}
+
+/// Lists the names that fit into [`REPEATED_BYTES_MAX`], and all new ones.
+fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client> {
+    let (mut names, mut room, mut is_complete) = (Vec::new(), REPEATED_BYTES_MAX, true);
+    for (id, name) in write.identities.iter().filter_map(|id| Some((id, user_name(id)?))) {
+        if let Some(rest) = room.checked_sub(name.len() + 1) {
+            room = rest;
+        } else if !is_new(id) {
+            is_complete = false;
+            continue;
+        }
+        names.push(name);
+    }
+    if !is_complete {
+        names.push(OMITTED);
+    }
+    let address = write.identities.iter().find(|id| id.scheme == "ip").and_then(|id| id.id.parse().ok());
+    Arc::new(Client { session: write.session, address, users: names.join(",") })
+}
+
+fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
+    let name = match &*id.scheme {
+        // This identity accompanies the one that the super user has proved.
+        "super" => return None,
+        // The rest is the hash of the password.
+        "digest" => id.id.split(':').next()?,
+        _ => &id.id,
+    };
+    (!name.is_empty()).then_some(name)
+}

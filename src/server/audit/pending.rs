@@ -1,0 +1,141 @@
+//! The requests that wait for their responses, by connection.
+//!
+//! The replica answers a connection's requests in order, but it may leave some unanswered. That happens when the server
+//! loses its role, or when the session moves to another connection. Such a request may still be applied, so it is
+//! *abandoned*: it gets its lines without a result.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use foldhash::HashMap;
+
+use super::clients::Sender;
+use super::record::{Actor, Operation, Outcome, Record};
+use super::request::Operations;
+use crate::replica::message::ConnectionId;
+use crate::time::{Instant, WallTime};
+use crate::wire::header::Xid;
+use crate::wire::op::OpCode;
+
+/// A connection's requests are abandoned if none of them is answered for this long.
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Beyond this size, the connections with the most pending bytes have their requests abandoned.
+pub(super) const BYTES_MAX: usize = 128 << 20;
+
+/// A request that the replica has received.
+pub(super) struct Request {
+    pub(super) xid: Xid,
+    pub(super) op: OpCode,
+    /// `None` for a request such as `sync`, which is here only to claim its response.
+    pub(super) audited: Option<Audited>,
+}
+
+/// The contents of a request's lines, except for the result.
+pub(super) struct Audited {
+    pub(super) sender: Sender,
+    pub(super) operations: Operations,
+}
+
+impl Audited {
+    pub(super) fn into_records(self, time: WallTime, outcome: Outcome) -> impl Iterator<Item = Record> {
+        let Self { sender: Sender { first, further }, operations } = self;
+        let mut first = Some(first);
+        operations.into_iter().map(move |operation| {
+            let actor = Actor::Client(first.take().unwrap_or_else(|| further.clone()));
+            Record { time, actor, operation, outcome }
+        })
+    }
+}
+
+impl Request {
+    fn bytes(&self) -> usize {
+        let of_audited = |audited: &Audited| {
+            let operations = audited.operations.iter().map(|operation| size_of::<Operation>() + operation.heap_bytes());
+            audited.sender.first.users.len() + operations.sum::<usize>()
+        };
+        size_of::<Self>() + self.audited.as_ref().map_or(0, of_audited)
+    }
+}
+
+/// The unanswered requests of one connection.
+struct Backlog {
+    /// The number of abandoned requests before `requests`. Clients can repeat an xid, so a late response could
+    /// otherwise be taken for the result of a later request.
+    abandoned: usize,
+    requests: VecDeque<Request>,
+    bytes: usize,
+    /// When the connection last made progress.
+    since: Instant,
+}
+
+/// See the module documentation.
+#[derive(Default)]
+pub(super) struct Pending {
+    backlogs: HashMap<ConnectionId, Backlog>,
+    bytes: usize,
+}
+
+impl Pending {
+    pub(super) fn push(&mut self, connection: ConnectionId, request: Request, now: Instant) {
+        let new = || Backlog { abandoned: 0, requests: VecDeque::new(), bytes: 0, since: now };
+        let (backlog, bytes) = (self.backlogs.entry(connection).or_insert_with(new), request.bytes());
+        if backlog.requests.is_empty() {
+            backlog.since = now;
+        }
+        backlog.requests.push_back(request);
+        backlog.bytes += bytes;
+        self.bytes += bytes;
+    }
+
+    /// Removes the request that a response belongs to. `None` if it was abandoned.
+    pub(super) fn answer(&mut self, connection: ConnectionId, xid: Xid, now: Instant) -> Option<Request> {
+        let backlog = self.backlogs.get_mut(&connection)?;
+        backlog.since = now;
+        if backlog.abandoned > 0 {
+            backlog.abandoned -= 1;
+            return None;
+        }
+        let request = backlog.requests.pop_front_if(|request| request.xid == xid)?;
+        let bytes = request.bytes();
+        backlog.bytes -= bytes;
+        self.bytes -= bytes;
+        if backlog.requests.is_empty() {
+            self.backlogs.remove(&connection);
+        }
+        Some(request)
+    }
+
+    pub(super) fn abandon_all(&mut self, now: Instant) -> Vec<Audited> {
+        self.abandon(now, |_| true)
+    }
+
+    /// Abandons the requests that have waited too long, and forgets connections that stayed silent after that.
+    pub(super) fn abandon_overdue(&mut self, now: Instant) -> Vec<Audited> {
+        let is_overdue = |backlog: &Backlog| now.since(backlog.since) >= PATIENCE;
+        self.backlogs.retain(|_, backlog| !backlog.requests.is_empty() || !is_overdue(backlog));
+        self.abandon(now, is_overdue)
+    }
+
+    /// Enforces [`BYTES_MAX`]. It frees at least half of the bytes at once, so that it rarely visits all connections.
+    pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
+        if self.bytes <= BYTES_MAX {
+            return Vec::new();
+        }
+        let waiting = self.backlogs.values().filter(|backlog| backlog.bytes > 0).count();
+        let half_of_mean = self.bytes / waiting / 2;
+        self.abandon(now, |backlog| backlog.bytes > half_of_mean)
+    }
+
+    fn abandon(&mut self, now: Instant, is_chosen: impl Fn(&Backlog) -> bool) -> Vec<Audited> {
+        let mut abandoned = Vec::new();
+        for backlog in self.backlogs.values_mut().filter(|backlog| is_chosen(backlog)) {
+            let requests = std::mem::take(&mut backlog.requests);
+            backlog.abandoned += requests.len();
+            backlog.since = now;
+            self.bytes -= std::mem::take(&mut backlog.bytes);
+            abandoned.extend(requests.into_iter().filter_map(|request| request.audited));
+        }
+        abandoned
+    }
+}

@@ -1,0 +1,176 @@
+//! The records that wait for the writer, bounded in bytes.
+//!
+//! A client that floods the queue must lose its own records, not those of others. So an address may hold only as many
+//! bytes as are still free, and a session half as many (Choudhury and Hahne, "Dynamic queue length thresholds for
+//! shared-memory packet switches"). One address can fill half of the queue, and one session a third.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use foldhash::HashMap;
+
+use super::record::{Actor, Record};
+use crate::ids::SessionId;
+
+/// Connects the server to the writer of an [`AuditLog`](super::AuditLog). No thread does I/O while it holds the lock.
+#[derive(Debug)]
+pub struct Queue {
+    bytes_max: usize,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    phase: Phase,
+    batch: Batch,
+    counts: Counts,
+    /// The writer waits for records, so the next one must wake it.
+    is_writer_idle: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Phase {
+    /// Records are held back, because `serverStart` comes first.
+    #[default]
+    Starting,
+    Open,
+    /// The queue has its last record.
+    Closed,
+    /// The writer has finished.
+    Flushed,
+}
+
+/// Numbers of records since the server started.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Counts {
+    pub(super) accepted: u64,
+    pub(super) written: u64,
+    pub(super) dropped: u64,
+}
+
+/// The contents of the queue. The writer takes them all at once.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) records: Vec<Record>,
+    /// The number of records that did not fit.
+    pub(super) dropped: u64,
+    bytes: usize,
+    /// The server's own records count as one address.
+    by_network: HashMap<Option<IpAddr>, usize>,
+    by_session: HashMap<SessionId, usize>,
+}
+
+impl Batch {
+    /// Adds a record if it is within the shares of its address and its session. Returns whether it was added.
+    fn admit(&mut self, record: Record, bytes_max: usize) -> bool {
+        let (network, session) = match &record.actor {
+            Actor::Client(client) => (client.address.map(network_of), client.session),
+            Actor::SessionEnd(session) => (None, *session),
+            Actor::Server => (None, SessionId::NONE),
+        };
+        let bytes = record.bytes();
+        let of_network = bytes + self.by_network.get(&network).unwrap_or(&0);
+        let of_session = bytes + self.by_session.get(&session).unwrap_or(&0);
+        let free = bytes_max.saturating_sub(self.bytes + bytes);
+        if of_network > free || of_session > free / 2 {
+            self.dropped += 1;
+            return false;
+        }
+        self.by_network.insert(network, of_network);
+        self.by_session.insert(session, of_session);
+        self.bytes += bytes;
+        self.records.push(record);
+        true
+    }
+
+    const fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.dropped == 0
+    }
+}
+
+/// An IPv6 host can use any address of its /64 network.
+fn network_of(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+    }
+}
+
+impl Queue {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, state: Mutex::default(), changed: Condvar::new() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds the records that fit, and counts the others as dropped. Never waits for the output.
+    pub(super) fn offer(&self, records: impl Iterator<Item = Record>) {
+        let mut state = self.lock();
+        for record in records {
+            if state.batch.admit(record, self.bytes_max) {
+                state.counts.accepted += 1;
+            } else {
+                state.counts.dropped += 1;
+            }
+        }
+        let must_wake = std::mem::take(&mut state.is_writer_idle);
+        drop(state);
+        if must_wake {
+            self.changed.notify_all();
+        }
+    }
+
+    /// Releases the records to the writer, with `first` before all others.
+    pub(super) fn open(&self, first: Record) {
+        self.advance(Phase::Open, |records| records.insert(0, first));
+    }
+
+    /// Adds the last record, even if the queue is full.
+    pub(super) fn close(&self, last: Record) {
+        self.advance(Phase::Closed, |records| records.push(last));
+    }
+
+    fn advance(&self, phase: Phase, add_record: impl FnOnce(&mut Vec<Record>)) {
+        let mut state = self.lock();
+        add_record(&mut state.batch.records);
+        state.counts.accepted += 1;
+        state.phase = phase;
+        self.changed.notify_all();
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.lock().phase == Phase::Open
+    }
+
+    /// Waits for records and takes all of them. `None` once the queue is closed and empty.
+    pub(super) fn take(&self) -> Option<Batch> {
+        let must_wait = |state: &mut State| {
+            state.is_writer_idle = state.phase == Phase::Open && state.batch.is_empty();
+            state.is_writer_idle || state.phase == Phase::Starting
+        };
+        let mut state = self.changed.wait_while(self.lock(), must_wait).unwrap_or_else(PoisonError::into_inner);
+        Some(std::mem::take(&mut state.batch)).filter(|batch| !batch.is_empty())
+    }
+
+    pub(super) fn count_written(&self, records: u64) {
+        self.lock().counts.written += records;
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        self.lock().counts
+    }
+
+    pub(super) fn mark_flushed(&self) {
+        self.lock().phase = Phase::Flushed;
+        self.changed.notify_all();
+    }
+
+    /// Waits until the writer has finished, but at most for `limit`.
+    pub(super) fn wait_until_flushed(&self, limit: Duration) {
+        drop(self.changed.wait_timeout_while(self.lock(), limit, |state| state.phase != Phase::Flushed));
+    }
+}

@@ -1,0 +1,117 @@
+//! The contents of a line in the audit log.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::ids::SessionId;
+use crate::time::WallTime;
+use crate::wire::acl::AclList;
+use crate::wire::create_mode::CreateMode;
+
+/// One line, not yet formatted.
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) time: WallTime,
+    pub(super) actor: Actor,
+    pub(super) operation: Operation,
+    pub(super) outcome: Outcome,
+}
+
+impl Record {
+    /// The memory that the record keeps allocated.
+    pub(super) fn bytes(&self) -> usize {
+        let client = if let Actor::Client(client) = &self.actor { client.users.len() } else { 0 };
+        size_of::<Self>() + client + self.operation.heap_bytes()
+    }
+}
+
+/// The party that performed an operation.
+#[derive(Debug)]
+pub(super) enum Actor {
+    Client(Arc<Client>),
+    /// The server, while it ends this session.
+    SessionEnd(SessionId),
+    Server,
+}
+
+/// A client, as a line describes it.
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) session: SessionId,
+    pub(super) address: Option<IpAddr>,
+    /// Its user names, separated by commas.
+    pub(super) users: String,
+}
+
+/// An audited operation. The path is `None` if the request is malformed.
+#[derive(Debug)]
+pub(super) enum Operation {
+    Create {
+        path: Option<Box<str>>,
+        mode: Option<CreateMode>,
+    },
+    Delete(Option<Box<str>>),
+    SetData(Option<Box<str>>),
+    SetAcl(Option<(Box<str>, AclList<'static>)>),
+    /// A failed `multi`. A successful one appears as its parts.
+    Multi,
+    Reconfig,
+    EphemeralDeletion(Box<str>),
+    ServerStart,
+    ServerStop,
+    /// This many records are missing before this line.
+    Dropped(u64),
+}
+
+impl Operation {
+    /// The name from Apache's `AuditConstants`. Apache has no line for dropped records.
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "create",
+            Self::Delete(_) => "delete",
+            Self::SetData(_) => "setData",
+            Self::SetAcl(_) => "setAcl",
+            Self::Multi => "multiOperation",
+            Self::Reconfig => "reconfig",
+            Self::EphemeralDeletion(_) => "ephemeralZNodeDeletionOnSessionCloseOrExpire",
+            Self::ServerStart => "serverStart",
+            Self::ServerStop => "serverStop",
+            Self::Dropped(_) => "auditRecordsDropped",
+        }
+    }
+
+    pub(super) fn path(&self) -> Option<&str> {
+        match self {
+            Self::Create { path, .. } | Self::Delete(path) | Self::SetData(path) => path.as_deref(),
+            Self::SetAcl(Some((path, _))) | Self::EphemeralDeletion(path) => Some(path),
+            _ => None,
+        }
+    }
+
+    pub(super) fn acl(&self) -> Option<&AclList<'static>> {
+        if let Self::SetAcl(Some((_, acl))) = self { Some(acl) } else { None }
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.path().map_or(0, str::len) + self.acl().map_or(0, |acl| acl.as_bytes().len())
+    }
+}
+
+/// The field `result`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Outcome {
+    Success,
+    Failure,
+    /// The operation was started, and this server does not know its result.
+    Invoked,
+}
+
+impl Outcome {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Success => "success",
+            Self::Failure => "failure",
+            Self::Invoked => "invoked",
+        }
+    }
+}

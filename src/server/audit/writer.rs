@@ -1,0 +1,183 @@
+//! The thread that formats and writes the audit log.
+//!
+//! The writer retries a failed write until it succeeds. A full disk therefore has the same effect as a blocked pipe:
+//! the queue fills up, and only the queue drops records.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, thread};
+
+use super::line::Format;
+use super::queue::{Batch, Counts, Queue};
+use super::record::{Actor, Operation, Outcome, Record};
+use crate::rt::log_file::{self, Rotation};
+use crate::rt::{clock, limits, process};
+
+/// The pause between two batches. Under load the writer is never idle, so the replica does not pay for waking it.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The pause before a failed write is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// How long a shutdown waits for the unwritten records.
+const FLUSH_MAX: Duration = Duration::from_secs(2);
+
+/// The size of a write, unless one line is longer. A pipe does not mix such a write with other output.
+const CHUNK_BYTES: usize = libc::PIPE_BUF;
+
+/// Options of the audit log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Options {
+    /// Where the lines go.
+    pub destination: Destination,
+    /// Text or JSON.
+    pub format: Format,
+    /// Maximum size of the records that wait for the writer. The writer may hold the same amount again.
+    pub queue_bytes_max: usize,
+}
+
+/// Where the audit log is written.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Destination {
+    /// The process's standard output.
+    StandardOutput,
+    /// A file. Without a rotation it grows until another program rotates it.
+    File(PathBuf, Option<Rotation>),
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::StandardOutput => f.write_str("standard output"),
+            Self::File(path, _) => write!(f, "{}", path.display()),
+        }
+    }
+}
+
+/// An open audit log. Dropping it records the server's stop, or its failure to start, and waits briefly for the writer.
+#[derive(Debug)]
+pub struct AuditLog {
+    queue: Arc<Queue>,
+}
+
+impl AuditLog {
+    /// Opens the destination and starts the writer.
+    ///
+    /// # Errors
+    /// If the destination cannot be opened, or the thread cannot be started.
+    pub fn open(options: &Options) -> io::Result<Self> {
+        let output = match &options.destination {
+            Destination::StandardOutput => Box::new(log_file::standard_output()?),
+            Destination::File(path, rotation) => log_file::open(path, *rotation)?,
+        };
+        Self::with_output(output, options.format, options.queue_bytes_max)
+    }
+
+    pub(super) fn with_output(output: Box<dyn Write + Send>, format: Format, bytes_max: usize) -> io::Result<Self> {
+        let queue = Arc::new(Queue::new(bytes_max));
+        let server_user = process::user().0.unwrap_or_else(|| "?".to_owned());
+        let writer = Writer { queue: queue.clone(), output, format, server_user, chunk: String::new(), records: 0 };
+        limits::spawn_thread("zoo-audit", None, move || writer.run())?;
+        Ok(Self { queue })
+    }
+
+    /// The value for [`Options::audit`](crate::server::options::Options::audit).
+    pub fn queue(&self) -> Arc<Queue> {
+        self.queue.clone()
+    }
+
+    /// Records that the server has started. No line is written before this call.
+    pub fn record_start(&self) {
+        self.queue.open(own_record(Operation::ServerStart, Outcome::Success));
+    }
+}
+
+impl Drop for AuditLog {
+    fn drop(&mut self) {
+        self.queue.close(if self.queue.is_open() {
+            own_record(Operation::ServerStop, Outcome::Invoked)
+        } else {
+            own_record(Operation::ServerStart, Outcome::Failure)
+        });
+        self.queue.wait_until_flushed(FLUSH_MAX);
+        let Counts { accepted, written, dropped } = self.queue.counts();
+        let total = dropped + (accepted - written);
+        if total > 0 {
+            tracing::warn!(target: "server", total, "audit log is incomplete, records were dropped");
+        }
+    }
+}
+
+fn own_record(operation: Operation, outcome: Outcome) -> Record {
+    Record { time: clock::wall(), actor: Actor::Server, operation, outcome }
+}
+
+struct Writer {
+    queue: Arc<Queue>,
+    output: Box<dyn Write + Send>,
+    format: Format,
+    server_user: String,
+    /// The lines for the next write.
+    chunk: String,
+    /// The number of the queue's records in `chunk`.
+    records: u64,
+}
+
+impl Writer {
+    fn run(mut self) {
+        while let Some(batch) = self.queue.take() {
+            self.write_batch(batch);
+            thread::sleep(PAUSE);
+        }
+        if let Err(error) = self.output.flush() {
+            tracing::error!(target: "server", %error, "cannot sync the audit log");
+        }
+        self.queue.mark_flushed();
+    }
+
+    fn write_batch(&mut self, batch: Batch) {
+        let Batch { mut records, dropped, .. } = batch;
+        let stop = records.pop_if(|record| matches!(record.operation, Operation::ServerStop));
+        records.iter().for_each(|record| self.append(record));
+        if dropped > 0 {
+            self.append(&own_record(Operation::Dropped(dropped), Outcome::Failure));
+        }
+        stop.iter().for_each(|record| self.append(record));
+        self.write_chunk(self.chunk.len());
+    }
+
+    /// Adds a line to the chunk. Writes the earlier lines if the chunk has become too long.
+    fn append(&mut self, record: &Record) {
+        let earlier = self.chunk.len();
+        self.format.append(record, &self.server_user, &mut self.chunk);
+        if self.chunk.len() > CHUNK_BYTES {
+            self.write_chunk(earlier);
+        }
+        self.records += u64::from(!matches!(record.operation, Operation::Dropped(_)));
+    }
+
+    /// Writes and removes the first `len` bytes of the chunk, however long that takes.
+    fn write_chunk(&mut self, len: usize) {
+        let (mut rest, mut has_failed) = (&self.chunk.as_bytes()[..len], false);
+        while !rest.is_empty() {
+            match self.output.write(rest) {
+                Ok(written) => rest = &rest[written..],
+                // The parent process may have made standard output non-blocking.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(PAUSE),
+                Err(error) => {
+                    if !std::mem::replace(&mut has_failed, true) {
+                        tracing::error!(target: "server", %error, "cannot write the audit log, retrying");
+                    }
+                    thread::sleep(RETRY_PAUSE);
+                }
+            }
+        }
+        if has_failed {
+            tracing::info!(target: "server", "writing the audit log again");
+        }
+        self.chunk.drain(..len);
+        self.queue.count_written(std::mem::take(&mut self.records));
+    }
+}
