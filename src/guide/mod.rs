@@ -26,6 +26,7 @@ pub mod compatibility {}
 
 #[doc = "[architecture guide]: crate::guide::architecture"]
 #[doc = "[migration guide]: crate::guide::migrating"]
+#[doc = "[monitoring guide]: crate::guide::monitoring"]
 #[doc = "[operating guide]: crate::guide::operating"]
 #[doc = ""]
 #[doc = include_str!("configuration.md")]
@@ -47,6 +48,7 @@ pub mod contributing {}
 pub mod migrating {}
 
 #[doc = "[compatibility guide]: crate::guide::compatibility"]
+#[doc = "[configuration guide]: crate::guide::configuration"]
 #[doc = ""]
 #[doc = include_str!("monitoring.md")]
 pub mod monitoring {}
