@@ -3,8 +3,8 @@
     tests/py admin.audit                 all cases
     tests/py admin.audit rotation json   the cases whose names contain one of the words
 
-Debian's Apache 3.8.0 logs no createTTL request. This server logs it with the znode types of Apache's CreateMode, as
-an audit log must not miss a write. The case `json_lines` checks that. All other requests must give identical lines.
+Apache 3.8.0 and 3.9.3 (ZOO_APACHE_CP) log no createTTL request, and 3.8.0 logs no malformed request. This server logs
+both, which the case `json_lines` checks. All other requests must give identical lines.
 """
 
 import itertools
@@ -25,7 +25,7 @@ from tests.lib.client import OK, Client
 from tests.lib.ensemble import APACHE_CLASS_PATH, Ensemble
 from tests.lib.frames import (ALL, OPEN, READ, WRITE, Op, Socket, auth_body, connect_request, create_body,
                               create_ttl_body, frame, multi_body, path_version, set_acl_body, set_data_body)
-from tests.lib.servers import Server, four_letters
+from tests.lib.servers import JVM_FLAGS, Server, four_letters
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
 SESSION_END = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
@@ -33,7 +33,9 @@ DROPPED = "auditRecordsDropped"
 ROOT_DIGEST = "root:" + b64encode(sha1(b"root:secret").digest()).decode()
 CONFIG = {"audit.enable": "true", "extendedTypesEnabled": "true", "tickTime": 500, "minSessionTimeout": 1000,
           "maxSessionTimeout": 120_000, "DigestAuthenticationProvider.superDigest": ROOT_DIGEST}
-LINE = re.compile(r"(INFO|ERROR) (?:audit:|org\.apache\.zookeeper\.audit\.\w+ -) (.*)")
+# Otherwise the locale decides how Apache prints a path.
+UTF_8 = [f"-D{name}.encoding=UTF-8" for name in ("file", "stderr")]
+LINE = re.compile(r"(INFO|ERROR) (?:audit:|org\.apache\.zookeeper\.audit\.\w+Logger -) (.*)")
 
 CASES = []
 
@@ -153,7 +155,8 @@ def wait_started(server):
 def standalone():
     """A standalone server logs the same lines as Apache, including an expiry, its stop and a failed start."""
     def run(kind):
-        with Server(f"apache@{APACHE_CLASS_PATH}" if kind == "apache" else kind, CONFIG) as server:
+        kind = f"apache@{APACHE_CLASS_PATH}" if kind == "apache" else kind
+        with Server(kind, CONFIG, jvm_flags=JVM_FLAGS + UTF_8) as server:
             wait_started(server)
             scenario(server, "/app")
             client = connect(server)
@@ -175,7 +178,7 @@ def ensemble():
     """A leader, a follower and an observer each log the same lines as Apache in that role."""
     def run(kind):
         config = {**CONFIG, "reconfigEnabled": "true", "syncLimit": 60}
-        with Ensemble([kind] * 3, observers={3}, config=config, label="audit") as servers:
+        with Ensemble([kind] * 3, observers={3}, config=config, jvm_flags=UTF_8, label="audit") as servers:
             leader = servers.start()
             members = [servers[leader], servers[3 - leader], servers[3]]
             for member in members:
@@ -357,7 +360,7 @@ def full_disk():
     """A full disk drops and counts records, and tears no line. Writing resumes when there is space."""
     with mounted("tmpfs", megabytes=1) as folder:
         with open(f"{folder}/filler", "wb") as filler:
-            filler.write(bytes(1000 << 10))
+            filler.write(bytes(1016 << 10))
         with ServerUnder({**CONFIG, "log.dir": folder, "zoo.audit.queueSizeInKb": 64}) as server:
             sent = flood_until_dropped(server)
             wait_for("the error", lambda: "cannot write the audit log" in server.log())

@@ -20,6 +20,9 @@ use crate::wire::jute::Reader;
 /// The interval between checks for overdue requests and dropped records.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The capacity, in records, that the buffers keep after a burst.
+const RECORDS_KEPT: usize = 4096;
+
 /// Size of a frame's length prefix.
 const LENGTH_FIELD_LEN: usize = 4;
 
@@ -120,6 +123,8 @@ impl Recorder {
             let overdue = self.pending.abandon_overdue(self.now.instant);
             self.record_abandoned(overdue);
             self.warn_of_drops();
+            self.records.shrink_to(RECORDS_KEPT);
+            self.unsorted.shrink_to(RECORDS_KEPT);
         }
         if !self.records.is_empty() {
             self.queue.offer(self.records.drain(..));
