@@ -41,7 +41,8 @@
 //!
 //! **Cost.** A histogram takes about 20 KiB: two significant digits from 1 µs to [`LATENCY_US_MAX`], with longer times
 //! clamped. It is allocated on its first value and never grows. Recording finds a bucket from the value's leading zeros
-//! and adds to it, once for all requests with the same time.
+//! and adds to it, once for all requests with the same time. Sizes, counts and rare times use the smaller
+//! [`Distribution`].
 
 mod distribution;
 mod histogram;

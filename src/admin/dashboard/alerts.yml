@@ -80,7 +80,7 @@ groups:
           summary: "The data of {{ $labels.instance }} differs from the leader's."
           description: >-
             Its clients may read wrong data. Compare the members with the command `hash`. Stop the member that differs,
-            keep its data directory for a bug report, and replace the member as the operating guide describes.
+            and keep its data for a bug report. Then follow the operating guide's steps for corrupted data.
 
   - name: zoo-server-performance
     rules:
@@ -129,8 +129,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} free."
           description: >-
-            A server with a full disk rejects writes. Check autopurge.purgeInterval and autopurge.snapRetainCount, or
-            enlarge the disk. Do not delete log files by hand.
+            A server with a full disk rejects writes. Lower autopurge.snapRetainCount, or enlarge the disk.
+            Do not delete log files by hand.
 
       - alert: ZooMemoryHigh
         expr: process_resident_memory_bytes / zoo_memory_limit_bytes > 0.8

@@ -24,6 +24,7 @@ pub fn grafana() -> Value {
         "enable": true,
         "iconColor": "orange",
         "expr": format!("max(changes(zoo_epoch{{{ENSEMBLE}}}[$__rate_interval])) > 0"),
+        "step": "1m",
         "titleFormat": "New leader",
     });
     json!({

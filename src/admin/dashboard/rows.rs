@@ -27,8 +27,8 @@ fn with_quantiles(panel: Panel, histogram: &str, matchers: &str) -> Panel {
 }
 
 pub(super) fn overview() -> Line {
-    let state = r#"clamp_max(count(leader_uptime{#}) or vector(0), 1) + 2 * (max(zoo_role{#, role="standalone"}) or vector(0))"#;
-    let states = [("No leader", "red"), ("Has leader", "green"), ("Standalone", "green"), ("Mixed", "orange")];
+    let state = r#"2 * (max(zoo_role{#, role="standalone"}) > 0) or group(leader_uptime{#}) or vector(0)"#;
+    let states = [("No leader", "red"), ("Has leader", "green"), ("Standalone", "green")];
     vec![
         Panel::stat("Ensemble", "none", "Without a leader, no client can write.").states(states).query("", state),
         Panel::stat("Servers serving", "none", "Servers that accept clients.")

@@ -1,9 +1,9 @@
 //! Apache's metrics as its `PrometheusMetricsProvider` exposes them.
 
 use super::family::{Family, Kind, Series, Summary, Value};
+use super::own;
 use super::window::Checkpoint;
 use crate::admin::catalog::{self, MS, Metric};
-use crate::admin::figures::Counter;
 use crate::admin::status::{Mode, Status};
 use crate::latency::Distribution;
 
@@ -13,8 +13,7 @@ const ADVANCED_QUANTILES: &[f64] = &[0.5, 0.9, 0.99];
 /// Apache's families for a server in `role`. The quantiles cover the values that were recorded after `start`.
 pub(super) fn families(status: &Status, role: Option<Mode>, start: &Checkpoint) -> Vec<Family> {
     let mut metrics = catalog::of_process(status);
-    // Apache does not expose this one. It is `zoo_slow_syncs_total` here.
-    metrics.retain(|metric| metric.name != Counter::SlowSyncs.name());
+    metrics.retain(|metric| !own::renames(metric.name));
     if role.is_some() {
         metrics.extend(catalog::of_role(status));
     }

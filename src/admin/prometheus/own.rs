@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::family::{Family, Kind, Series, Value};
-use crate::admin::figures::Counter;
+use crate::admin::figures::{Counter, Figures};
 use crate::admin::status::{Mode, MonitorStatus, Status};
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
 use crate::ids::ServerId;
@@ -13,6 +13,13 @@ use crate::time::WallTime;
 
 /// Maximum number of learners with series of their own. Unknown servers choose their own ids.
 const LEARNERS_MAX: usize = 64;
+
+/// The counters of `mntr` that Apache's provider lacks: the name there, the name here, and the help text.
+const COUNTERS: &[(&str, &str, &str)] = &[
+    ("fsync_threshold_exceed_count", "zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms."),
+    ("audit_written_count", "zoo_audit_written_total", "Records written to the audit log."),
+    ("audit_dropped_count", "zoo_audit_dropped_total", "Records that the audit log dropped."),
+];
 
 /// The data for a scrape in addition to [`Status`].
 #[derive(Clone, Debug, Default)]
@@ -108,6 +115,7 @@ const fn counter(name: &'static str, help: &'static str) -> Family {
 pub(super) fn families(status: &Status, facts: &Facts) -> Vec<Family> {
     let mut families = Vec::from(of_identity(facts));
     families.extend(of_requests(&status.monitor));
+    families.extend(of_counters(&status.monitor.figures));
     families.extend(of_resources(facts));
     if let Some(progress) = &facts.progress {
         families.extend(of_progress(status, progress));
@@ -150,6 +158,18 @@ fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
     ]
 }
 
+/// Whether this metric of `mntr` appears under a `zoo_*` name instead.
+pub(super) fn renames(name: &str) -> bool {
+    COUNTERS.iter().any(|(in_mntr, ..)| *in_mntr == name)
+}
+
+fn of_counters(figures: &Figures) -> impl Iterator<Item = Family> {
+    Counter::ALL.iter().filter_map(|&known| {
+        let &(_, name, help) = COUNTERS.iter().find(|(in_mntr, ..)| *in_mntr == known.name())?;
+        Some(counter(name, help).with(figures.counter(known)?))
+    })
+}
+
 fn of_resources(facts: &Facts) -> impl Iterator<Item = Family> {
     let disks = [
         gauge("zoo_disk_available_bytes", "Free space on the file system of the data or the log.")
@@ -161,15 +181,13 @@ fn of_resources(facts: &Facts) -> impl Iterator<Item = Family> {
     disks.into_iter().chain(facts.memory_limit.map(|bytes| memory.with(bytes)))
 }
 
-fn of_progress(status: &Status, progress: &Progress) -> [Family; 5] {
+fn of_progress(status: &Status, progress: &Progress) -> [Family; 4] {
     [
         gauge("zoo_server_id", "The server's myid.").with(status.about.conf.server_id as f64),
         gauge("zoo_zxid", "The last applied transaction: epoch * 2^32 + counter.").with(status.server.zxid.0 as f64),
         counter("zoo_transactions_total", "Transactions that this server created or applied.")
             .with(progress.transactions),
         counter("zoo_snapshots_total", "Snapshots that this server wrote.").with(progress.snapshots),
-        counter("zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms, including a present one.")
-            .with(status.monitor.figures.counter(Counter::SlowSyncs).unwrap_or(0)),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! Metrics of reads that only `mntr` reports. A shard records them only if that command is allowed.
+//! Metrics of reads that only `mntr` and the HTTP interfaces report. A shard records them only if one is enabled.
 
 use std::time::Duration;
 
