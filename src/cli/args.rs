@@ -6,7 +6,6 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench::BenchArgs;
 use super::client_tls::TlsArgs;
-use super::dashboard::DashboardCommand;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
 use crate::ids::Zxid;
@@ -135,6 +134,15 @@ pub(super) struct StatusArgs {
 
     #[command(flatten)]
     pub(super) tls: TlsArgs,
+}
+
+/// Subcommands of `dashboard`.
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(super) enum DashboardCommand {
+    /// Print a Grafana dashboard as JSON. Load it with Dashboards > New > Import, or provision it as a file.
+    Grafana,
+    /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
+    Alerts,
 }
 
 /// Subcommands of `log`.

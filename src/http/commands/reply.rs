@@ -16,6 +16,7 @@ pub(super) enum Refusal {
     NotServing,
     /// The server does not report its status in time.
     Unresponsive,
+    TooLarge,
     NoCredentials,
     NotAuthenticated,
     NotAuthorized,
@@ -27,6 +28,7 @@ impl Refusal {
         let (status, error) = match self {
             Self::NotServing => (StatusCode::OK, NOT_SERVING),
             Self::Unresponsive => (StatusCode::SERVICE_UNAVAILABLE, "The server is overloaded or stuck"),
+            Self::TooLarge => (StatusCode::SERVICE_UNAVAILABLE, "The response would not fit in memory"),
             Self::NoCredentials => (StatusCode::UNAUTHORIZED, "Auth info is missing for the command"),
             Self::NotAuthenticated => (StatusCode::UNAUTHORIZED, "Not authenticated"),
             Self::NotAuthorized => (
@@ -42,7 +44,11 @@ impl Refusal {
 
 impl From<Unavailable> for Refusal {
     fn from(reason: Unavailable) -> Self {
-        if reason == Unavailable::Unresponsive { Self::Unresponsive } else { Self::NotServing }
+        match reason {
+            Unavailable::Starting | Unavailable::Stopping => Self::NotServing,
+            Unavailable::Unresponsive => Self::Unresponsive,
+            Unavailable::TooLarge => Self::TooLarge,
+        }
     }
 }
 
