@@ -334,7 +334,7 @@ fn members_of_an_ensemble() {
         elections: 1,
         leader: Some(part),
         lags: BTreeMap::from([(1, 0), (4, 7)]),
-        ..Default::default()..Default::default()
+        ..Default::default()
     });
     assert!(answer(Word::Conf, &leader).ends_with(
         "serverId=2\ninitLimit=10\nsyncLimit=5\nelectionAlg=3\nelectionPort=24682\nquorumPort=24672\npeerType=0\n\
