@@ -44,6 +44,10 @@ names! {
         SlowSyncs = "fsync_threshold_exceed_count",
         /// Transactions whose digest differed from the tree's.
         DigestMismatches = "digest_mismatches_count",
+        /// Records written to the audit log since the server started.
+        AuditWritten = "audit_written_count",
+        /// Records that the audit log has dropped since the server started.
+        AuditDropped = "audit_dropped_count",
         /// Connections closed because too many TLS handshakes were in progress.
         TlsHandshakesExceeded = "tls_handshake_exceeded",
         /// Failed TLS handshakes.

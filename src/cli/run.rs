@@ -17,6 +17,7 @@ use crate::config::{self, Config};
 use crate::http::HttpServer;
 use crate::rt::signal::{self, Signal};
 use crate::rt::{limits, process};
+use crate::server::audit::AuditLog;
 use crate::server::node::Server;
 use crate::server::options::Options;
 use crate::server::restore::{self, Staging};
@@ -64,6 +65,7 @@ fn end_with_any_panic() {
 struct Started {
     server: Server,
     http: Option<HttpServer>,
+    audit: Option<AuditLog>,
     banner: String,
     config: Config,
     staging: Staging,
@@ -83,6 +85,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         say(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
+    let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
     let address_space = limits::address_space().map_or(u64::MAX, |limit| limit.soft);
     check_address_space(address_space)?;
     process::limit_arenas(address_space);
@@ -106,7 +109,9 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     if let Some(ensemble) = &mut options.ensemble {
         ensemble.replica.is_new = is_marked && !has_lost_log;
     }
+    options.audit = audit.as_ref().map(AuditLog::queue);
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
+    audit.iter().for_each(AuditLog::record_start);
     config::expect_log(&storage.data_dir, &storage.data_log_dir);
     restore::discard_upload(&staging);
     let (address, secure) = (server.address(), server.secure_address());
@@ -123,7 +128,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     } else {
         banner(&config, address, secure, server.is_direct(), &urls)
     };
-    Ok(Some(Started { server, http, banner, config, staging }))
+    Ok(Some(Started { server, http, audit, banner, config, staging }))
 }
 
 /// Installs the snapshot that the admin command `restore` has staged, if there is one.
@@ -139,7 +144,7 @@ fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>,
             tracing::warn!(target: "server", %zxid, "restored snapshot; the old files are kept as *.replaced");
         }
         Some(Outcome::NoRoom(error)) => {
-            tracing::error!(target: "server", %error, "no space to restore, keeping the old data")
+            tracing::error!(target: "server", %error, "no space to restore, keeping the old data");
         }
         None => {}
     }
@@ -147,13 +152,18 @@ fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>,
 }
 
 /// Starts a new server with the restored data. Also returns the result for the admin command.
-fn restart(config: &mut Config, args: &RunArgs, http: &HttpServer) -> Result<(Server, RestoreResult), Failure> {
+fn restart(
+    config: &mut Config,
+    args: &RunArgs,
+    http: &HttpServer,
+    audit: Option<&AuditLog>,
+) -> Result<(Server, RestoreResult), Failure> {
     http.detach();
     if config.tree.reconfig_enabled {
         // The members may have changed since startup.
         *config = configuration(args)?;
     }
-    let options = server_options(config)?;
+    let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
     let result = match finish_restore(config, &options)? {
         Some(Outcome::Installed(zxid)) => Ok(zxid),
         Some(Outcome::NoRoom(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
@@ -162,6 +172,15 @@ fn restart(config: &mut Config, args: &RunArgs, http: &HttpServer) -> Result<(Se
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;
     http.attach(server.inspector());
     Ok((server, result))
+}
+
+fn open_audit_log(config: &config::AuditConfig) -> Result<AuditLog, Failure> {
+    AuditLog::open(&config.options(logging::is_json())).map_err(|error| {
+        let problem = format!("cannot open the audit log {}: {error}", config.destination);
+        let advice =
+            "set log.dir or auditlog.file to a place that the server may write, or set zoo.audit.output=stdout";
+        Failure::new(EXIT_FAILED, problem, None, Some(advice))
+    })
 }
 
 /// Minimum address space, which includes the space that threads reserve but do not use. With less, the server fails at
@@ -225,7 +244,7 @@ fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<
 
 /// Prints the banner and waits until the server stops. From now on, signals go to the supervisor in `signaled`.
 fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>) -> Result<ExitCode, Failure> {
-    let Started { mut server, http, banner, mut config, staging } = started;
+    let Started { mut server, audit, http, banner, mut config, staging } = started;
     let supervisor = Arc::new(Supervisor::new(staging));
     supervisor.supervise(&server);
     if let Some(http) = &http {
@@ -240,7 +259,7 @@ fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>)
         }
         let Some((reply, http)) = supervisor.take_restore().zip(http.as_ref()) else { return Ok(ExitCode::SUCCESS) };
         let result;
-        (server, result) = restart(&mut config, args, http)?;
+        (server, result) = restart(&mut config, args, http, audit.as_ref())?;
         supervisor.supervise(&server);
         // The send fails only if the HTTP thread has stopped.
         let _ = reply.send(result);

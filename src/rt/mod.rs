@@ -17,6 +17,7 @@
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`files`] | whole files beside the data folder: backups and uploads |
 //! | [`exchange`] | atomically swaps two folders |
+//! | [`log_file`] | a text file that is rotated by size |
 //! | [`faulty`] | disk fault injection |
 //! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`interrupts`] | the core that a disk interrupts |
@@ -34,6 +35,7 @@ pub mod inbox;
 pub mod interrupts;
 pub mod limits;
 pub mod listener;
+pub mod log_file;
 pub mod memory;
 mod open_sockets;
 pub mod poller;

@@ -21,9 +21,11 @@
 //! | `disk_watch` | warnings about a slow or hanging disk |
 //! | `vitals` | signs of life of the threads, for health checks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
+//! | [`audit`] | the audit log |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
+pub mod audit;
 mod backlog;
 pub mod backup;
 mod disk_watch;

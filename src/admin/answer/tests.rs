@@ -294,8 +294,8 @@ fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    // Apache lacks the first two. It reports the last through its admin server (and in `mntr` up to 3.4).
-    let ours = ["zk_stage_", "zk_op_", "zk_fsync_threshold_exceed_count"];
+    // Apache lacks the first three. It reports the last through its admin server (and in `mntr` up to 3.4).
+    let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_fsync_threshold_exceed_count"];
     let strangers: Vec<_> = answer(Word::Mntr, &status)
         .lines()
         .map(|line| line.split('\t').next().unwrap().to_owned())
@@ -336,7 +336,7 @@ fn members_of_an_ensemble() {
         elections: 1,
         leader: Some(part),
         lags: BTreeMap::from([(1, 0), (4, 7)]),
-        ..Default::default()..Default::default()
+        ..Default::default()
     });
     assert!(answer(Word::Conf, &leader).ends_with(
         "serverId=2\ninitLimit=10\nsyncLimit=5\nelectionAlg=3\nelectionPort=24682\nquorumPort=24672\npeerType=0\n\

@@ -7,11 +7,12 @@ use super::stopwatch::Stopwatch;
 use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{HostPort, Membership};
-use crate::replica::message::{Gathered, Question, ToShard};
+use crate::replica::message::{Gathered, Part, Question, ToShard};
 use crate::replica::{Action, Replica};
 use crate::rt::clock;
 use crate::rt::inbox::Sender;
 use crate::server::acceptor::ClientPlaces;
+use crate::server::audit::Recorder;
 use crate::server::messages::LogCommand;
 use crate::server::meters::Meters;
 use crate::server::options::PeerOptions;
@@ -30,6 +31,7 @@ pub(super) struct Output {
     pub(super) log: Sender<LogCommand>,
     pub(super) watch: Stopwatch,
     pub(super) meters: Option<Meters>,
+    pub(super) recorder: Option<Recorder>,
     pub(super) peers: Option<Peers>,
     pub(super) client_ports: Option<ClientPorts>,
     pub(super) shared: Arc<SharedCounts>,
@@ -112,6 +114,9 @@ impl Output {
                     ensemble.contacts = peers.contacts();
                 }
                 self.add_send_queues(gathered);
+                if ask.question == Question::Stats {
+                    self.audit(|audit| gathered.parts.push(Part(Arc::new(audit.figures()))));
+                }
                 if matches!(ask.question, Question::Stats | Question::ResetStats) {
                     self.measure(|meters| gathered.parts.extend(meters.parts()));
                 }
@@ -125,11 +130,13 @@ impl Output {
                 }
                 if shard + 1 == self.shards.len() {
                     self.measure(|meters| meters.published(published));
+                    self.audit(|audit| audit.published(published));
                 }
             }
             ToShard::Standing(standing, version) => {
                 if shard == 0 {
                     self.watch.role_changed(*standing, clock::now());
+                    self.audit(Recorder::role_ended);
                 }
                 self.announce(version);
             }
@@ -162,6 +169,12 @@ impl Output {
     pub(super) fn measure(&mut self, record: impl FnOnce(&mut Meters)) {
         if let Some(meters) = &mut self.meters {
             record(meters);
+        }
+    }
+
+    pub(super) fn audit(&mut self, record: impl FnOnce(&mut Recorder)) {
+        if let Some(recorder) = &mut self.recorder {
+            record(recorder);
         }
     }
 
