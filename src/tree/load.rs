@@ -14,8 +14,9 @@ use super::ephemeral_type::OwnerKind;
 use super::map::{Entry, Leaves, Map, Scratch, SharedBytes, SharedStr};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, quota_subject};
 use super::stat::StatPersisted;
+use super::subtrees::Usage;
 use super::writer::{Options, Tree, size_of_znode};
-use super::znode::{ChildName, NodeOptions, Znode, split_path};
+use super::znode::{ChildName, Children, NodeOptions, Znode, split_path};
 use crate::ids::Zxid;
 use crate::wire::acl::AclList;
 use crate::wire::session_key::SessionKey;
@@ -63,6 +64,8 @@ struct Siblings {
     /// Their index range in the part's `names`.
     from: usize,
     to: usize,
+    /// The size of their data.
+    bytes: u64,
 }
 
 impl Siblings {
@@ -117,14 +120,15 @@ impl Part {
             self.owned.push((znode.kind(), znode.stat.ephemeral_owner, path.clone()));
         }
         if let Some((parent, _)) = split_path(path) {
-            let at = self.names.len();
+            let (at, bytes) = (self.names.len(), znode.data_len() as u64);
             match self.siblings.last_mut().filter(|siblings| siblings.parent() == parent) {
-                Some(siblings) => siblings.to = at + 1,
+                Some(siblings) => (siblings.to, siblings.bytes) = (at + 1, siblings.bytes + bytes),
                 None => self.siblings.push(Siblings {
                     parent_hash: Znode::hash(parent, self.names.heap_seed()),
                     path: path.clone(),
                     from: at,
                     to: at + 1,
+                    bytes,
                 }),
             }
             self.names.push(ChildName(path.clone()));
@@ -156,8 +160,8 @@ impl Part {
 /// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// The path of one child, and the child map of its parent.
-type Family = (SharedStr, Map<ChildName>);
+/// The path of one child, the child map of its parent, and the size of the children's data.
+type Family = (SharedStr, Map<ChildName>, u64);
 
 /// Builds a tree from the parts of a snapshot.
 pub struct Loader {
@@ -228,28 +232,15 @@ impl Loader {
             problem = Some(LoadError::NoRoot);
         }
         problem = problem.or_else(|| pathless.map(LoadError::DanglingParent));
-        for (path, mut children) in families {
-            let parent = split_path(&path).expect("a child's path has a parent").0;
-            match head.nodes.get_mut(&mut tree.heap, parent) {
-                Some(parent) if problem.is_none() => parent.children = children.into(),
-                _ => {
-                    // Nothing else refers to this map, so free it here.
-                    children.clear(&mut tree.heap);
-                    problem = problem.or(Some(LoadError::DanglingParent(path)));
-                }
-            }
-        }
-        if let Some(problem) = problem {
-            return Err(problem);
-        }
-        head.digest = digest;
-        head.data_size = data_size;
+        adopt_families(&mut tree, families, problem)?;
+        tree.head.digest = digest;
+        tree.head.data_size = data_size;
         for (kind, owner, path) in owned {
             tree.list_by_owner(kind, owner, path);
         }
         tree.count_acls(lists.into_iter().map(|(list, (znodes, _))| (list, znodes)));
         let mut subjects: Vec<SharedStr> = Vec::new();
-        tree.head.descend(QUOTA_ROOT, usize::MAX, |znode| {
+        tree.head.descend(QUOTA_ROOT, |znode| {
             if znode.num_children() == 0
                 && let Some((parent, LIMITS_NAME)) = split_path(&znode.path)
                 && let Some(subject) = quota_subject(parent)
@@ -261,6 +252,37 @@ impl Loader {
         tree.head.zxid = zxid;
         Ok(tree)
     }
+}
+
+/// Gives each parent its child map and its total. If there is a `problem`, frees the maps and returns the problem.
+fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
+    let mut parents = Vec::with_capacity(families.len());
+    for (path, mut children, bytes) in families {
+        let parent = split_path(&path).expect("a child's path has a parent").0;
+        match tree.head.nodes.get_mut(&mut tree.heap, parent) {
+            Some(parent) if problem.is_none() => {
+                let subtree = tree.subtrees.open(&parent.path);
+                parents.push((parent.path.clone(), subtree, Usage { znodes: children.len() as u32, bytes }));
+                parent.children = Children::new(children, subtree);
+            }
+            _ => {
+                // Nothing else refers to this map, so free it here.
+                children.clear(&mut tree.heap);
+                problem = problem.or(Some(LoadError::DanglingParent(path)));
+            }
+        }
+    }
+    if let Some(problem) = problem {
+        return Err(problem);
+    }
+    for (path, subtree, _) in &parents {
+        tree.subtrees.link(&tree.head, *subtree, path);
+    }
+    for (_, subtree, children) in parents {
+        tree.subtrees.add(subtree, children);
+    }
+    tree.subtrees.publish(&mut tree.head.large, &mut tree.heap);
+    Ok(())
 }
 
 /// Builds the child map of each parent. Each map is returned with the path of one child.
@@ -276,7 +298,7 @@ fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> V
         }
         for of_one in of_hash.chunk_by(|one, other| !is_mixed || one.parent() == other.parent()) {
             let children = names.take_map(of_one.iter().map(|some| some.from..some.to), &mut scratch);
-            families.push((of_one[0].path.clone(), children));
+            families.push((of_one[0].path.clone(), children, of_one.iter().map(|some| some.bytes).sum()));
         }
     }
     families
@@ -298,13 +320,13 @@ mod tests {
             let from = names.len();
             names.push(ChildName(path.clone()));
             // Simulate a hash collision among all parents but the last.
-            siblings.push(Siblings { parent_hash: u64::from(parent == "/a/a"), path, from, to: from + 1 });
+            siblings.push(Siblings { parent_hash: u64::from(parent == "/a/a"), path, from, to: from + 1, bytes: 0 });
         }
         let families = raise_families(&mut names, &mut siblings);
         let mut tree = Tree::without_znodes(Options { hash_seed: 1, ..Options::default() });
         names.finish(&mut tree.heap);
         let mut seen = BTreeSet::new();
-        for (path, mut children) in families {
+        for (path, mut children, _) in families {
             let parent = split_path(&path).expect("a child's path").0;
             assert!(seen.insert(parent.to_owned()), "{parent} has two families");
             let mut expected: BTreeSet<String> =

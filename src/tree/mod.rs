@@ -14,13 +14,14 @@
 //! | [`succession`](self) | whether one state can be a successor of another |
 //! | [`load`](self) | `Loader`: builds a tree from a snapshot |
 //! | [`znode`](self) | `Znode`; `stat` has its stored metadata |
-//! | `subtrees` | cached totals of large subtrees, for quotas |
+//! | `subtrees` | the totals of each znode's descendants, for quotas and counts |
 //! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | one ZooKeeper rule each |
 //!
 //! Invariants, which the tests recompute from scratch:
 //! - Every znode except the root is listed by its parent, and every listed child exists.
 //! - The digest is the sum of the znode digests.
 //! - The indexes of ephemerals, containers and TTL znodes match the znodes' owners exactly.
+//! - Each total of a subtree is the sum over its znodes.
 //! - Every ACL that a znode refers to is in the table.
 
 mod acl_index;

@@ -1,255 +1,177 @@
-//! Caches the totals of large subtrees, so that quota usage need not be recounted.
+//! Keeps the number and the data size of every znode's descendants, so that no request has to count a large subtree.
 //!
-//! A client can create and delete quotas on huge subtrees repeatedly, and every member needs the usage each time. So a
-//! total is counted once and then updated on every change. Counting does not descend into cached subtrees, and it
-//! caches each large subtree that it visits. This matters because a thousand quotas may be nested.
+//! A new quota needs both numbers at once, on every member and in replay. `getAllChildrenNumber` needs the first.
 //!
-//! Clients cannot evict a total: it stays until its znode is deleted. The cache is a trie with at most one entry per
-//! znode, so the tree bounds its memory. It has no visible effect and can be cleared at any time.
+//! The totals are not part of the znodes, because a change would then copy all its ancestors for the next version. They
+//! are in one array that belongs to the writer, and each is linked to the total above it. A change follows these links,
+//! which costs a few instructions per level of its path. Versions get a copy of the count only for [`LARGE`] subtrees.
+//!
+//! A znode has a total while it has children. The root has none, because the view already has these numbers.
 
-use std::collections::BTreeMap;
-
-use super::map::hash_str;
+use super::map::{Heap, Map};
 use super::view::View;
-use super::znode::{Znode, is_within};
+use super::znode::{Descendants, SubtreeId, Znode, split_path};
 
-/// A subtree is cached if counting it takes this many steps. A step is one znode, or [`STEP_BYTES`] of its path.
-const STEPS_MIN: usize = 32;
-const STEP_BYTES: usize = 256;
-
-/// The id of the trie's root.
-const ROOT: u64 = 0;
+/// Versions know the count of each subtree with at least this many descendants. Readers count smaller subtrees
+/// themselves, in up to 2 ms.
+pub(super) const LARGE: u32 = 4096;
 
 /// A number of znodes and the total size of their data in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Usage {
-    pub(super) znodes: usize,
-    pub(super) bytes: usize,
+    pub(super) znodes: u32,
+    pub(super) bytes: u64,
 }
 
-impl Usage {
-    /// The usage of one znode with `bytes` of data.
-    pub(super) const fn of_znode(bytes: usize) -> Self {
-        Self { znodes: 1, bytes }
-    }
-
-    const fn and(self, other: Self) -> Self {
-        Self { znodes: self.znodes + other.znodes, bytes: self.bytes + other.bytes }
-    }
+/// The descendants of one znode. Unused if there are none.
+#[derive(Clone, Copy, Default)]
+struct Total {
+    /// The total of the znode's parent.
+    above: SubtreeId,
+    znodes: u32,
+    bytes: u64,
 }
 
-/// Totals by path. Empty until a quota is created on a large subtree.
+/// The totals of the writer's newest state, indexed by [`SubtreeId`].
 #[derive(Default)]
 pub(super) struct Subtrees {
-    /// Keyed by the parent's id and the name's hash. Lookups also compare the name. On a collision the newer entry wins.
-    levels: BTreeMap<(u64, u64), Level>,
-    last_id: u64,
-}
-
-/// A znode whose subtree is cached, or an ancestor of one.
-struct Level {
-    id: u64,
-    name: Box<str>,
-    total: Option<Usage>,
-}
-
-/// A znode that a descent has reached.
-struct Visit<'v> {
-    znode: &'v Znode,
-    /// The position of the parent's visit.
-    parent: usize,
-    /// The id of its [`Level`], if it has one.
-    id: Option<u64>,
-    /// The total of its subtree, and the steps that counting it again would take. Both grow as children are added.
-    total: Usage,
-    steps: usize,
-    is_cached: bool,
+    totals: Vec<Total>,
+    unused: Vec<SubtreeId>,
+    /// Subtrees whose counts in the view may be outdated, along with the counts above them. Empty between transactions.
+    outdated: Vec<SubtreeId>,
 }
 
 impl Subtrees {
-    /// Clears the cache. Required after any tree change that is not reported to [`Self::replace`].
-    pub(super) fn forget(&mut self) {
-        *self = Self::default();
+    /// Allocates a total for the znode at `path`, which gets its first child. [`Self::link`] must follow.
+    pub(super) fn open(&mut self, path: &str) -> SubtreeId {
+        if path == "/" {
+            return SubtreeId::NONE;
+        }
+        self.unused.pop().unwrap_or_else(|| {
+            self.totals.push(Total::default());
+            SubtreeId::at(self.totals.len() - 1)
+        })
     }
 
-    /// Records that the usage of the znode at `path` changed from `before` to `after`. An absent znode has zero usage.
-    pub(super) fn replace(&mut self, seed: u64, path: &str, before: Usage, after: Usage) {
-        if self.levels.is_empty() {
-            return;
+    /// Places `subtree`, which belongs to the znode at `path`, below the total of that znode's parent.
+    pub(super) fn link(&mut self, view: &View, subtree: SubtreeId, path: &str) {
+        if let Some(total) = self.totals.get_mut(subtree.index()) {
+            total.above = subtree_around(view, path);
         }
-        let mut key = (ROOT, 0);
-        let mut id = ROOT;
-        for name in names(path) {
-            key = (id, hash_str(seed, name));
-            let Some(level) = self.levels.get_mut(&key).filter(|level| *level.name == *name) else { return };
-            if let Some(total) = &mut level.total {
-                let sum = total.and(after);
-                *total = Usage { znodes: sum.znodes - before.znodes, bytes: sum.bytes - before.bytes };
+    }
+
+    /// Counts new children of the znode that has the total `parent`.
+    pub(super) fn add(&mut self, parent: SubtreeId, usage: Usage) {
+        let mut lowest_large = None;
+        self.update(parent, |subtree, total| {
+            total.znodes += usage.znodes;
+            total.bytes += usage.bytes;
+            lowest_large = lowest_large.or((total.znodes >= LARGE).then_some(subtree));
+        });
+        self.mark(lowest_large);
+    }
+
+    /// Subtracts a childless znode with `bytes` of data. Frees the total `parent` if it was the last child.
+    pub(super) fn remove(&mut self, parent: SubtreeId, bytes: usize) {
+        let mut lowest_large = None;
+        self.update(parent, |subtree, total| {
+            lowest_large = lowest_large.or((total.znodes >= LARGE).then_some(subtree));
+            total.znodes -= 1;
+            total.bytes = total.bytes.wrapping_sub(bytes as u64);
+        });
+        self.mark(lowest_large);
+        if self.totals.get(parent.index()).is_some_and(|total| total.znodes == 0) {
+            self.unused.push(parent);
+        }
+    }
+
+    fn mark(&mut self, outdated: Option<SubtreeId>) {
+        self.outdated.extend(outdated.filter(|subtree| self.outdated.last() != Some(subtree)));
+    }
+
+    /// Updates the view's counts after [`Self::add`] and [`Self::remove`]. Doing this once per transaction matters when
+    /// it changes many znodes below thousands of large ancestors.
+    #[inline]
+    pub(super) fn publish(&mut self, large: &mut Map<Descendants>, heap: &mut Heap) {
+        while let Some(outdated) = self.outdated.pop() {
+            self.publish_from(outdated, large, heap);
+        }
+    }
+
+    #[inline(never)]
+    fn publish_from(&self, mut subtree: SubtreeId, large: &mut Map<Descendants>, heap: &mut Heap) {
+        while let Some(&Total { above, znodes: count, .. }) = self.totals.get(subtree.index()) {
+            match large.get_mut(heap, &subtree) {
+                _ if count < LARGE => _ = large.remove(heap, &subtree),
+                // An earlier call has continued from here, or the changes below cancel out.
+                Some(known) if known.count == count => return,
+                Some(known) => known.count = count,
+                None => _ = large.insert(heap, Descendants { subtree, count }),
             }
-            id = level.id;
-        }
-        if after.znodes == 0 {
-            self.levels.remove(&key);
+            subtree = above;
         }
     }
 
-    /// The total usage of the subtree at `path`.
-    pub(super) fn usage(&mut self, view: &View, path: &str) -> Usage {
-        let Some(top) = view.znode(path) else { return Usage::default() };
-        let Some(mut visits) = self.descend(view, top) else { return self.scan(view, path) };
-        // Children come after their parents, so each total is complete when this loop reaches it.
-        loop {
-            let Visit { znode, parent, total, mut steps, is_cached, .. } = visits.pop().expect("the top is first");
-            if steps >= STEPS_MIN && !is_cached && znode.num_children() > 0 {
-                self.keep(view.seed, znode.path(), [total].into_iter());
-                steps = 1;
-            }
-            let Some(parent) = visits.get_mut(parent) else { return total };
-            (parent.total, parent.steps) = (parent.total.and(total), parent.steps + steps);
+    /// Records that the data of the znode at `path` changed from `before` to `after` bytes.
+    #[inline]
+    pub(super) fn resize(&mut self, view: &View, path: &str, before: usize, after: usize) {
+        if before != after {
+            self.shift(view, path, 0, after as i64 - before as i64);
         }
     }
 
-    /// Visits a subtree, parents first, without descending into cached subtrees. Returns `None` if a scan is cheaper.
-    fn descend<'v>(&self, view: &'v View, top: &'v Znode) -> Option<Vec<Visit<'v>>> {
-        let visit = |znode: &'v Znode, parent, level: Option<&Level>| {
-            let cached = level.and_then(|level| level.total);
-            Visit {
-                znode,
-                parent,
-                id: level.map(|level| level.id),
-                total: cached.unwrap_or_else(|| Usage::of_znode(znode.data_len())),
-                steps: 1 + znode.path().len() / STEP_BYTES,
-                is_cached: cached.is_some(),
-            }
-        };
-        let mut visits = vec![visit(top, 0, self.find(view.seed, top.path()))];
-        let mut at = 0;
-        while let Some(&Visit { znode, id, is_cached, .. }) = visits.get(at) {
-            if !is_cached {
-                if visits.len() + znode.num_children() > view.descent_steps_max() {
-                    return None;
-                }
-                for child in znode.children.iter() {
-                    let level = id.and_then(|id| self.child(view.seed, id, &child.0[znode.path().len() + 1..]));
-                    visits.push(visit(view.znode(&child.0).expect("a listed child exists"), at, level));
-                }
-            }
-            at += 1;
-        }
-        Some(visits)
+    /// The usage of the znode at `path`, which is not the root, and of its descendants.
+    pub(super) fn usage(&self, view: &View, path: &str) -> Usage {
+        let Some(znode) = view.znode(path) else { return Usage::default() };
+        let below = self.totals.get(znode.children.subtree().index()).copied().unwrap_or_default();
+        Usage { znodes: 1 + below.znodes, bytes: below.bytes.wrapping_add(znode.data_len() as u64) }
     }
 
-    /// Counts the subtree at `path` by scanning all znodes. Caches the totals along the path to one of its znodes.
-    fn scan(&mut self, view: &View, path: &str) -> Usage {
-        let mut within = view.iter().filter(|znode| is_within(znode.path(), path)).peekable();
-        // Any znode will do. If a nested subtree holds most of the znodes, it probably holds this one too.
-        let mut way = Way::new(path, within.peek().expect("the top exists").path());
-        within.for_each(|znode| way.add(znode.path(), Usage::of_znode(znode.data_len())));
-        let (mut total, mut deepest, mut totals) = (Usage::default(), None, Vec::new());
-        for (part, more) in way.parts().rev() {
-            total = total.and(more);
-            if total.znodes >= STEPS_MIN {
-                deepest.get_or_insert(part);
-                totals.push(total);
-            }
+    /// Restores the totals of the older state `was`. Visits only the znodes near those that have changed since.
+    pub(super) fn rewind(&mut self, head: &View, was: &View) {
+        let (gone, back) = head.nodes.differences(&was.nodes);
+        let bytes = |znode: &Znode| znode.data_len() as i64;
+        for znode in gone {
+            self.shift(head, znode.path(), -1, -bytes(znode));
         }
-        if let Some(deepest) = deepest {
-            self.keep(view.seed, deepest, totals.into_iter().rev());
+        // A total that was reused for another znode is empty now, but has that znode's link.
+        for znode in &back {
+            self.link(was, znode.children.subtree(), znode.path());
         }
-        total
+        for znode in back {
+            self.shift(was, znode.path(), 1, bytes(znode));
+        }
+        let unused = self.totals.iter().enumerate().filter(|(_, total)| total.znodes == 0);
+        self.unused = unused.map(|(index, _)| SubtreeId::at(index)).collect();
     }
 
-    /// Caches `totals` for the last levels of `path`. The total of the level nearest to the root comes first.
-    fn keep(&mut self, seed: u64, path: &str, totals: impl ExactSizeIterator<Item = Usage>) {
-        let above = std::iter::repeat_n(None, names(path).count() - totals.len());
-        let mut id = ROOT;
-        for (name, total) in names(path).zip(above.chain(totals.map(Some))) {
-            let mut new = || {
-                self.last_id += 1;
-                Level { id: self.last_id, name: name.into(), total: None }
-            };
-            let level = self.levels.entry((id, hash_str(seed, name))).or_insert_with(&mut new);
-            if *level.name != *name {
-                *level = new();
-            }
-            level.total = total.or(level.total);
-            id = level.id;
+    /// Changes the totals of all ancestors of `path`, but not the copies in the view.
+    fn shift(&mut self, view: &View, path: &str, znodes: i32, bytes: i64) {
+        self.update(subtree_around(view, path), |_, total| {
+            total.znodes = total.znodes.wrapping_add_signed(znodes);
+            total.bytes = total.bytes.wrapping_add_signed(bytes);
+        });
+    }
+
+    /// Passes the total of `subtree` and all totals above it to `change`.
+    fn update(&mut self, mut subtree: SubtreeId, mut change: impl FnMut(SubtreeId, &mut Total)) {
+        while let Some(total) = self.totals.get_mut(subtree.index()) {
+            change(subtree, total);
+            subtree = total.above;
         }
-    }
-
-    fn find(&self, seed: u64, path: &str) -> Option<&Level> {
-        let mut names = names(path);
-        let first = self.child(seed, ROOT, names.next()?)?;
-        names.try_fold(first, |level, name| self.child(seed, level.id, name))
-    }
-
-    fn child(&self, seed: u64, parent: u64, name: &str) -> Option<&Level> {
-        self.levels.get(&(parent, hash_str(seed, name))).filter(|level| *level.name == *name)
     }
 }
 
-fn names(path: &str) -> impl Iterator<Item = &str> {
-    path.split('/').skip(1)
-}
-
-/// The chain of znodes from a subtree's root to one descendant. Each has the usage of its subtree, excluding the next
-/// one's subtree.
-struct Way<'p> {
-    /// The path of the last znode in the chain.
-    path: &'p str,
-    /// The path length of each znode in the chain, shortest first.
-    ends: Vec<usize>,
-    usages: Vec<Usage>,
-}
-
-impl<'p> Way<'p> {
-    fn new(from: &str, path: &'p str) -> Self {
-        let slashes = path.match_indices('/').map(|(at, _)| at).filter(|at| *at >= from.len());
-        let ends: Vec<usize> = slashes.chain([path.len()]).collect();
-        Self { path, usages: vec![Usage::default(); ends.len()], ends }
-    }
-
-    /// Counts a znode of the subtree.
-    fn add(&mut self, path: &str, usage: Usage) {
-        let common = path.bytes().zip(self.path.bytes()).take_while(|(one, other)| one == other).count();
-        // Find the deepest chain entry that lies within the common prefix and ends at a component boundary of `path`.
-        let mut at = self.ends.partition_point(|end| *end <= common);
-        if at > 0 && self.ends[at - 1] == common && path.len() > common && path.as_bytes()[common] != b'/' {
-            at -= 1;
-        }
-        let at = at.checked_sub(1).expect("it is below the first");
-        self.usages[at] = self.usages[at].and(usage);
-    }
-
-    fn parts(&self) -> impl DoubleEndedIterator<Item = (&'p str, Usage)> {
-        self.ends.iter().zip(&self.usages).map(|(end, usage)| (&self.path[..*end], *usage))
-    }
+/// The total of the parent of `path`.
+fn subtree_around(view: &View, path: &str) -> SubtreeId {
+    let parent = split_path(path).map(|(parent, _)| parent).filter(|parent| *parent != "/");
+    parent.and_then(|parent| view.znode(parent)).map_or(SubtreeId::NONE, |parent| parent.children.subtree())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    impl Subtrees {
-        /// Whether the total of a subtree is cached.
-        pub(in crate::tree) fn knows(&self, view: &View, path: &str) -> bool {
-            self.find(view.seed, path).is_some_and(|level| level.total.is_some())
-        }
-
-        pub(in crate::tree) fn len(&self) -> usize {
-            self.levels.len()
-        }
-    }
-
-    #[test]
-    fn a_way_finds_where_each_path_leaves_it() {
-        let mut way = Way::new("/a", "/a/bc/d");
-        for (path, bytes) in [("/a", 1), ("/a/b", 2), ("/a/bc", 4), ("/a/bcd/d", 8), ("/a/bc/d", 16), ("/a/bc/d/e", 32)]
-        {
-            way.add(path, Usage::of_znode(bytes));
-        }
-        way.add("/a/bc/de", Usage::of_znode(64));
-        let bytes: Vec<_> = way.parts().map(|(part, usage)| (part, usage.bytes)).collect();
-        assert_eq!(bytes, [("/a", 1 + 2 + 8), ("/a/bc", 4 + 64), ("/a/bc/d", 16 + 32)]);
+impl Subtrees {
+    /// The number of totals in use.
+    pub(super) fn len(&self) -> usize {
+        self.totals.len() - self.unused.len()
     }
 }

@@ -5,6 +5,7 @@ mod load;
 mod model;
 mod oracle;
 mod rules;
+mod subtrees;
 mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,28 @@ fn create<'a>(path: &'a str, data: &'a [u8], kind: CreateKind, parent_cversion: 
 /// Formats each change as a short string.
 fn events(changes: &[Change]) -> Vec<String> {
     changes.iter().map(|change| format!("{:?} {} {:?}", change.event, change.path, change.tables)).collect()
+}
+
+/// Recomputes the total of every subtree from the znodes, and checks that it matches.
+fn check_totals(tree: &Tree) {
+    let mut totals: BTreeMap<&str, (u32, u64)> = BTreeMap::new();
+    for znode in tree.view().iter().filter(|znode| &**znode.path() != "/") {
+        let path: &str = znode.path();
+        for end in path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]) {
+            let total = totals.entry(&path[..end]).or_default();
+            *total = (total.0 + 1, total.1 + znode.data_len() as u64);
+        }
+    }
+    assert_eq!(tree.subtrees.len(), totals.values().filter(|(znodes, _)| *znodes > 1).count(), "totals in use");
+    let large = totals.iter().filter(|(_, (znodes, _))| *znodes > super::subtrees::LARGE);
+    assert_eq!(tree.view().large.len(), large.clone().count(), "large subtrees");
+    for (path, (znodes, _)) in large {
+        assert_eq!(tree.view().all_children_number(path), *znodes as usize - 1, "count of {path}");
+    }
+    for (path, total) in totals {
+        let usage = tree.subtrees.usage(tree.view(), path);
+        assert_eq!((usage.znodes, usage.bytes), total, "total of {path}");
+    }
 }
 
 /// Recomputes a view's indexes and totals from its znodes, and checks that they match.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::acl_table::{AclEntry, AclId, AclTable};
 use super::map::{AHEAD_MAX, Cursor, Map, Pin, SharedStr, hash_bytes};
 use super::quota::way_to;
-use super::znode::{Listed, Owner, Znode, is_within};
+use super::znode::{Descendants, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
 
@@ -21,6 +21,8 @@ pub struct View {
     pub(super) acls: AclTable,
     /// The znodes that have a quota.
     pub(super) quotas: Map<Listed>,
+    /// The counts of the [large](super::subtrees::LARGE) subtrees.
+    pub(super) large: Map<Descendants>,
     pub(super) zxid: Zxid,
     pub(super) digest: u64,
     pub(super) data_size: u64,
@@ -38,6 +40,7 @@ impl View {
             ttls: Map::new(),
             acls: AclTable::new(),
             quotas: Map::new(),
+            large: Map::new(),
             zxid: Zxid::ZERO,
             digest: 0,
             data_size: 0,
@@ -55,6 +58,7 @@ impl View {
             ttls: self.ttls.share(),
             acls: self.acls.clone(),
             quotas: self.quotas.share(),
+            large: self.large.share(),
             ..*self
         }
     }
@@ -183,43 +187,30 @@ impl View {
         self.quotas.iter().map(|listed| &*listed.0)
     }
 
-    /// The number of descendants of a path. Runs in time linear in that number.
+    /// The number of descendants of a path. Visits a few thousand znodes at most, however large the subtree is.
     pub fn all_children_number(&self, path: &str) -> usize {
         if path == "/" {
             return self.nodes.len() - 1;
         }
-        let all = || self.iter().filter(|znode| is_within(znode.path(), path)).count();
-        self.few_within(path).map_or_else(all, |few| few.len()).saturating_sub(1)
+        let Some(top) = self.znode(path) else { return 0 };
+        if let Some(large) = self.large.get(self.seed, &top.children.subtree()) {
+            return large.count as usize;
+        }
+        let mut count = 0;
+        self.descend(path, |znode| count += znode.num_children());
+        count
     }
 
-    /// The znodes of the subtree at `path`, if descending to them is cheaper than scanning all znodes.
-    fn few_within(&self, path: &str) -> Option<Vec<&Znode>> {
-        let mut few = Vec::new();
-        self.descend(path, self.descent_steps_max(), |znode| few.push(znode)).then_some(few)
-    }
-
-    /// Beyond this many znodes, scanning all znodes is cheaper than descending.
-    pub(super) fn descent_steps_max(&self) -> usize {
-        // One descent step costs about as much as 20 steps of a full scan, which follows memory order.
-        16 + self.nodes.len() / 16
-    }
-
-    /// Visits the subtree at `path`, if any, parents first. Returns false if it has more than `steps_max` znodes.
-    /// Iterative, because only the frame size limits the depth of a path.
-    pub(super) fn descend<'v>(&'v self, path: &str, steps_max: usize, mut visit: impl FnMut(&'v Znode)) -> bool {
-        let mut steps_left = steps_max;
+    /// Visits the subtree at `path`, if any, parents first. Iterative, because only the frame size limits the depth of
+    /// a path.
+    pub(super) fn descend<'v>(&'v self, path: &str, mut visit: impl FnMut(&'v Znode)) {
         let mut open = Vec::from_iter(self.znode(path));
         while let Some(znode) = open.pop() {
-            if open.len() + znode.num_children() >= steps_left {
-                return false;
-            }
-            steps_left -= 1;
             visit(znode);
             open.extend(znode.children.iter().map(|child| {
                 self.znode(&child.0).unwrap_or_else(|| panic!("{} is listed as a child but does not exist", child.0))
             }));
         }
-        true
     }
 }
 

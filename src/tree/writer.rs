@@ -17,7 +17,7 @@ use super::sort::sort_paths;
 use super::stat::StatPersisted;
 use super::subtrees::{Subtrees, Usage};
 use super::view::{Version, View};
-use super::znode::{ChildName, Listed, NodeOptions, Owner, Znode, split_path};
+use super::znode::{Listed, NodeOptions, Owner, SubtreeId, Znode, split_path};
 use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 use crate::wire::acl::AclList;
@@ -154,7 +154,6 @@ impl Tree {
             let znode =
                 Znode::new(CONFIG.into(), Some(SharedBytes::from(&b""[..])), acl, stat, &self.options.node_options());
             assert!(!self.add(znode), "{CONFIG} was missing a moment ago");
-            self.subtrees.forget();
             self.list_child(CONFIG.into());
         }
         let set = self.set_data(CONFIG, Some(text), -1, version, time, changes);
@@ -231,6 +230,7 @@ impl Tree {
     /// If the version is not an ancestor of the head.
     pub fn rewind(&mut self, to: &Version) {
         let (pin, was) = (to.pin(), &**to);
+        self.subtrees.rewind(&self.head, was);
         self.heap.rewind(pin);
         self.head.nodes.rewind(&mut self.heap, pin, &was.nodes);
         self.head.owners.rewind(&mut self.heap, pin, &was.owners);
@@ -238,7 +238,7 @@ impl Tree {
         self.head.ttls.rewind(&mut self.heap, pin, &was.ttls);
         self.head.acls = was.acls.clone();
         self.head.quotas.rewind(&mut self.heap, pin, &was.quotas);
-        self.subtrees.forget();
+        self.head.large.rewind(&mut self.heap, pin, &was.large);
         self.head.zxid = was.zxid;
         self.head.digest = was.digest;
         self.head.data_size = was.data_size;
@@ -280,6 +280,7 @@ impl Tree {
             let (err, stat) = split_outcome(self.apply_one(header, txn, changes));
             (applied.err, applied.stat) = (err, stat.filter(|_| header.op != OpCode::CREATE));
         }
+        self.subtrees.publish(&mut self.head.large, &mut self.heap);
         if header.zxid > self.head.zxid {
             self.head.zxid = header.zxid;
         }
@@ -345,9 +346,9 @@ impl Tree {
         let path: SharedStr = (&*create.path).into();
         head.digest = head.digest.wrapping_sub(parent.digest());
         raise(parent, create.parent_cversion, zxid);
-        parent.children.insert(&mut self.heap, ChildName(path.clone()));
+        let is_first = parent.children.list(&mut self.heap, path.clone(), || self.subtrees.open(parent_path));
         head.digest = head.digest.wrapping_add(parent.digest());
-        let (parent_path, parent_acl) = (parent.path.clone(), parent.acl_id());
+        let (parent_path, parent_acl, subtree) = (parent.path.clone(), parent.acl_id(), parent.children.subtree());
 
         let acl = self.acls.intern(&mut head.acls, &create.acl);
         let stat = StatPersisted {
@@ -363,7 +364,7 @@ impl Tree {
         let znode = Znode::new(path.clone(), data, acl, stat, &self.options.node_options());
         let stat = znode.stat();
         assert!(!self.add(znode), "creating {path} replaced an existing znode");
-        self.subtrees.replace(self.head.seed, &path, Usage::default(), Usage::of_znode(stat.data_length as usize));
+        self.count_child(&parent_path, subtree, is_first, stat.data_length as u64);
 
         if let Some(subject) = quota_subject(&parent_path) {
             match name {
@@ -392,9 +393,7 @@ impl Tree {
             parent.stat.pzxid = zxid;
             head.digest = head.digest.wrapping_add(parent.digest());
         }
-        if !parent.children.remove(&mut self.heap, name) {
-            return Err(ErrorCode::NO_NODE);
-        }
+        let subtree = parent.children.unlist(&mut self.heap, name).ok_or(ErrorCode::NO_NODE)?;
         let (parent_path, parent_acl) = (parent.path.clone(), parent.acl_id());
 
         let znode = head.znode(path).unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"));
@@ -403,8 +402,7 @@ impl Tree {
         if znode.num_children() > 0 {
             self.remove_below(&path);
         }
-        self.remove(&path);
-        self.subtrees.replace(self.head.seed, &path, Usage::of_znode(bytes), Usage::default());
+        self.remove(&path, subtree);
         if let (LIMITS_NAME, Some(subject)) = (name, quota_subject(&parent_path)) {
             self.head.quotas.remove(&mut self.heap, subject);
         }
@@ -436,8 +434,7 @@ impl Tree {
         head.digest = head.digest.wrapping_add(znode.digest());
         head.data_size = head.data_size - bytes_before as u64 + znode.data_len() as u64;
         let (path, stat, acl) = (znode.path.clone(), znode.stat(), znode.acl_id());
-        let usages = (Usage::of_znode(bytes_before), Usage::of_znode(stat.data_length as usize));
-        self.subtrees.replace(self.head.seed, &path, usages.0, usages.1);
+        self.subtrees.resize(&self.head, &path, bytes_before, stat.data_length as usize);
         self.count_usage(&path, 0, i64::from(stat.data_length) - bytes_before as i64);
         changes.push(Change {
             data_len: stat.data_length.unsigned_abs(),
@@ -503,13 +500,14 @@ impl Tree {
         }
     }
 
-    /// Removes a childless znode. Does not update the parent's child map.
-    fn remove(&mut self, path: &SharedStr) {
+    /// Removes a childless znode that its parent no longer lists. `subtree` is the parent's total.
+    fn remove(&mut self, path: &SharedStr, subtree: SubtreeId) {
         let head = &mut self.head;
         let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
         assert!(znode.children.is_empty(), "cannot remove {path}: it has children");
         head.digest = head.digest.wrapping_sub(znode.digest());
         head.data_size -= size_of_znode(znode);
+        self.subtrees.remove(subtree, znode.data_len());
         let acl = znode.acl_id();
         match znode.kind() {
             OwnerKind::Persistent => {}
@@ -534,24 +532,33 @@ impl Tree {
     /// Removes all descendants of a znode. A delete finds children only during replay over a fuzzy snapshot. They
     /// belong to a later incarnation of the znode, and the log will create both again.
     fn remove_below(&mut self, path: &SharedStr) {
-        self.subtrees.forget();
         let mut below = Vec::new();
-        self.head.descend(path, usize::MAX, |znode| below.push(znode.path.clone()));
+        self.head.descend(path, |znode| below.push(znode.path.clone()));
         // Parents were collected first, so reverse order removes children first.
         for path in below[1..].iter().rev() {
             let (parent, name) = split_path(path).expect("a path below another has a parent");
             let parent = self.head.nodes.get_mut(&mut self.heap, parent).expect("children are removed before parents");
-            parent.children.remove(&mut self.heap, name);
-            self.remove(path);
+            let subtree = parent.children.unlist(&mut self.heap, name).expect("it was found in this list");
+            self.remove(path, subtree);
         }
     }
 
-    /// Adds a znode to its parent's child map. Returns false if there is no parent.
-    fn list_child(&mut self, path: SharedStr) -> bool {
-        let Some((parent, _)) = split_path(&path) else { return false };
-        let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent) else { return false };
-        parent.children.insert(&mut self.heap, ChildName(path));
-        true
+    /// Adds a znode without data to its parent, if there is one.
+    fn list_child(&mut self, path: SharedStr) {
+        let Some((parent_path, _)) = split_path(&path) else { return };
+        let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent_path) else { return };
+        let is_first = parent.children.list(&mut self.heap, path.clone(), || self.subtrees.open(parent_path));
+        let subtree = parent.children.subtree();
+        self.count_child(parent_path, subtree, is_first, 0);
+        self.subtrees.publish(&mut self.head.large, &mut self.heap);
+    }
+
+    /// Adds a new child with `bytes` of data to `subtree`, its parent's total, and to the totals above.
+    fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, bytes: u64) {
+        if is_first {
+            self.subtrees.link(&self.head, subtree, parent_path);
+        }
+        self.subtrees.add(subtree, Usage { znodes: 1, bytes });
     }
 
     /// Replaces a znode's ACL. Returns false if the znode does not exist.
@@ -591,7 +598,7 @@ impl Tree {
     /// Recomputes the usage of a quota (`updateQuotaForPath`).
     pub(super) fn recount_quota(&mut self, subject: &str) {
         let usage = self.subtrees.usage(&self.head, subject);
-        let (count, bytes) = (usage.znodes as i64, usage.bytes as i64);
+        let (count, bytes) = (i64::from(usage.znodes), usage.bytes as i64);
         self.write_usage(&stats_path(subject), &StatsTrack::of_usage(count, bytes).to_string());
     }
 
@@ -614,7 +621,7 @@ impl Tree {
         let before = znode.data_len();
         znode.set_data(Some(usage.as_bytes()));
         head.data_size = head.data_size - before as u64 + usage.len() as u64;
-        self.subtrees.replace(self.head.seed, stats_path, Usage::of_znode(before), Usage::of_znode(usage.len()));
+        self.subtrees.resize(&self.head, stats_path, before, usage.len());
     }
 
     /// Sets the ACL reference counts and drops unused ACLs. Called after a load, which interns all ACLs first.
@@ -637,6 +644,7 @@ impl Drop for Tree {
         self.head.containers.clear(&mut self.heap);
         self.head.ttls.clear(&mut self.heap);
         self.head.quotas.clear(&mut self.heap);
+        self.head.large.clear(&mut self.heap);
     }
 }
 

@@ -5,12 +5,12 @@
 //! allocations. A stat change therefore copies neither path nor data.
 
 use std::hint::black_box;
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 
 use super::acl_table::{ACL_IDS_MAX, AclId};
 use super::digest;
 use super::ephemeral_type::{self, OwnerKind, OwnerOptions};
-use super::map::{AHEAD_MAX, Entry, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
+use super::map::{AHEAD_MAX, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
 use super::stat::{PackedStat, StatPersisted};
 use crate::ids::SessionId;
 use crate::wire::stat::Stat;
@@ -240,20 +240,68 @@ fn name_in(path: &str) -> &str {
     &path[slash + 1..]
 }
 
-/// The names of a znode's children. Boxed, so that the common childless znode needs only one word.
-#[derive(Debug, Default)]
-pub(super) struct Children(Option<Box<Map<ChildName>>>);
+/// The position of a znode's total in the writer's [`Subtrees`](super::subtrees::Subtrees).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct SubtreeId(u32);
 
-impl Children {
-    /// See [`Map::share`].
-    fn share(&self) -> Self {
-        Self(self.0.as_ref().filter(|map| !map.is_empty()).map(|map| Box::new(map.share())))
+impl SubtreeId {
+    /// For the root and for znodes without children. Its index is beyond all totals.
+    pub(super) const NONE: Self = Self(u32::MAX);
+
+    pub(super) fn at(index: usize) -> Self {
+        let id = u32::try_from(index).ok().map(Self).filter(|id| *id != Self::NONE);
+        id.expect("a tree has fewer than 2^32 parents: memory ends long before")
+    }
+
+    pub(super) fn index(self) -> usize {
+        self.0 as usize
     }
 }
 
-impl From<Map<ChildName>> for Children {
-    fn from(map: Map<ChildName>) -> Self {
-        Self(Some(Box::new(map)))
+impl Default for SubtreeId {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
+/// The names of a znode's children. Boxed, so that the common childless znode needs only one word.
+#[derive(Debug, Default)]
+pub(super) struct Children(Option<Box<(Map<ChildName>, SubtreeId)>>);
+
+impl Children {
+    pub(super) fn new(names: Map<ChildName>, subtree: SubtreeId) -> Self {
+        Self(Some(Box::new((names, subtree))))
+    }
+
+    /// The total of the children and their descendants.
+    pub(super) fn subtree(&self) -> SubtreeId {
+        self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
+    }
+
+    /// Lists a child. For the first child, it takes the total from `open` and returns true.
+    pub(super) fn list(&mut self, heap: &mut Heap, path: SharedStr, open: impl FnOnce() -> SubtreeId) -> bool {
+        let (names, subtree) = &mut **self.0.get_or_insert_default();
+        let is_first = names.is_empty();
+        if is_first {
+            *subtree = open();
+        }
+        names.insert(heap, ChildName(path));
+        is_first
+    }
+
+    /// Removes a child's name. Returns the total that still includes the child, or `None` if it was not listed.
+    pub(super) fn unlist(&mut self, heap: &mut Heap, name: &str) -> Option<SubtreeId> {
+        let (names, subtree) = self.0.as_deref_mut()?;
+        names.remove(heap, name).then_some(*subtree)
+    }
+
+    /// See [`Map::share`].
+    fn share(&self) -> Self {
+        self.present().map_or_else(Self::default, |(names, subtree)| Self::new(names.share(), *subtree))
+    }
+
+    fn present(&self) -> Option<&(Map<ChildName>, SubtreeId)> {
+        self.0.as_deref().filter(|(names, _)| !names.is_empty())
     }
 }
 
@@ -263,13 +311,7 @@ impl Deref for Children {
     #[inline]
     fn deref(&self) -> &Map<ChildName> {
         const NONE: &Map<ChildName> = &Map::new();
-        self.0.as_deref().unwrap_or(NONE)
-    }
-}
-
-impl DerefMut for Children {
-    fn deref_mut(&mut self) -> &mut Map<ChildName> {
-        self.0.get_or_insert_default()
+        self.0.as_deref().map_or(NONE, |(names, _)| names)
     }
 }
 
@@ -384,9 +426,27 @@ impl Entry for Owner {
     }
 }
 
-/// Whether a znode is at `path` or below it.
-pub(super) fn is_within(znode: &str, path: &str) -> bool {
-    path == "/" || znode.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+/// The number of znodes below the top of a large subtree.
+#[derive(Clone, Debug)]
+pub(super) struct Descendants {
+    pub(super) subtree: SubtreeId,
+    pub(super) count: u32,
+}
+
+impl Entry for Descendants {
+    type Key = SubtreeId;
+
+    fn key(&self) -> &SubtreeId {
+        &self.subtree
+    }
+
+    fn hash(key: &SubtreeId, seed: u64) -> u64 {
+        hash_bytes(seed, &key.0.to_be_bytes())
+    }
+
+    fn matches(&self, key: &SubtreeId) -> bool {
+        self.subtree == *key
+    }
 }
 
 #[cfg(test)]

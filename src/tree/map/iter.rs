@@ -41,8 +41,13 @@ unsafe impl<E: Entry> Sync for Iter<'_, E> {}
 
 impl<'a, E: Entry> Iter<'a, E> {
     pub(super) fn new(map: &'a Map<E>) -> Self {
+        Self::below(&map.root)
+    }
+
+    /// The entries below a slot of a map of `E` that is borrowed for `'a`.
+    fn below(slot: &'a Slot) -> Self {
         let mut iter = Self { frames: [Frame { slots: &[], next: 0 }; FRAMES_MAX], depth: 0, entries: PhantomData };
-        iter.push(std::slice::from_ref(&map.root));
+        iter.push(std::slice::from_ref(slot));
         iter
     }
 
@@ -115,6 +120,30 @@ impl<'a, E: Entry> Iter<'a, E> {
             Child::Leaf(_) | Child::Empty => return false,
         }
         true
+    }
+}
+
+impl<E: Entry> Map<E> {
+    /// Compares two versions of a map without visiting the nodes that they share. Returns the entries that only `self`
+    /// has and those that only `other` has. An unchanged neighbor of a changed entry may be in both lists.
+    pub fn differences<'a>(&'a self, other: &'a Self) -> (Vec<&'a E>, Vec<&'a E>) {
+        let (mut own, mut others) = (Vec::new(), Vec::new());
+        let mut open = vec![(&self.root, &other.root)];
+        while let Some((one, two)) = open.pop() {
+            match (one.child(), two.child()) {
+                _ if one == two => {}
+                (Child::Branch(one), Child::Branch(two)) => {
+                    // SAFETY: reachable from the roots of maps borrowed for 'a, so alive and immutable for 'a.
+                    let (one, two) = unsafe { (one.as_ref(), two.as_ref()) };
+                    open.extend(one.slots.iter().zip(&two.slots));
+                }
+                _ => {
+                    own.extend(Iter::<E>::below(one));
+                    others.extend(Iter::<E>::below(two));
+                }
+            }
+        }
+        (own, others)
     }
 }
 

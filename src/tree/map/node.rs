@@ -89,7 +89,7 @@ pub(super) enum Child {
 }
 
 /// A nullable node pointer, tagged with the node's kind and 16 extra bits.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(transparent)]
 pub(super) struct Slot(*mut u8);
 

@@ -96,6 +96,7 @@ fn in_parts_it_is_the_same_tree() {
             });
             let mut loaded = loaded.expect("a tree");
             check(loaded.view());
+            check_totals(&loaded);
             assert_eq!(loaded.view().digest(), view.digest());
             assert_eq!(loaded.view().approximate_data_size(), view.approximate_data_size());
             assert_same_znodes(loaded.view(), view, &paths);
@@ -123,6 +124,7 @@ fn in_parts_it_is_the_same_tree() {
             check(loaded.view());
             check(&version);
             loaded.rewind(&version);
+            check_totals(&loaded);
             check(loaded.view());
             assert_eq!((loaded.view().digest(), loaded.view().node_count()), before);
         }

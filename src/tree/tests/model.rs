@@ -328,6 +328,7 @@ fn run(seed: u64, steps: u64) -> u64 {
         steps_with_quota += u64::from(err == ErrorCode::OK && model.quotas.iter().any(usage));
         if step % 8 == 0 {
             check(tree.view());
+            check_totals(&tree);
             model.compare(tree.view());
         }
         if random.below(6) == 0 {

@@ -26,6 +26,7 @@ impl World {
         self.changes.clear();
         let applied = self.tree.apply(&header(op, zxid), txn, &mut self.changes);
         check(self.tree.view());
+        check_totals(&self.tree);
         applied
     }
 
@@ -314,7 +315,7 @@ fn paths_that_are_none_are_refused() {
 
 /// A client may repeatedly create and delete a quota that covers all znodes.
 #[test]
-fn what_is_below_a_quota_is_counted_once() {
+fn the_usage_of_a_new_quota_follows_all_earlier_changes() {
     let mut world = World::new();
     for path in
         ["/a", "/a/b", "/a/b/c", "/a/bb", "/zookeeper/quota/a", "/zookeeper/quota/a/b", "/zookeeper/quota/a/b/c"]
@@ -338,15 +339,11 @@ fn what_is_below_a_quota_is_counted_once() {
         usage
     };
     assert_eq!(recounted(&mut world, "/a"), "count=1004,bytes=3000");
-    assert!(
-        ["/a", "/a/b", "/a/b/c"].iter().all(|part| world.tree.subtrees.knows(world.tree.view(), part)),
-        "found on the way"
-    );
+    check_totals(&world.tree);
     world.create("/a/bb/x", "1");
     world.create("/a/b/x", "12");
     world.set("/a/b/c/7", "1", 1);
     world.delete("/a/b/c/8");
-    assert!(world.tree.subtrees.knows(world.tree.view(), "/a/b/c"), "it follows each change");
     assert_eq!(recounted(&mut world, "/a"), "count=1005,bytes=2998");
     assert_eq!(recounted(&mut world, "/a/b"), "count=1002,bytes=2997");
     assert_eq!(recounted(&mut world, "/a/b/c"), "count=1000,bytes=2995");
@@ -357,12 +354,10 @@ fn what_is_below_a_quota_is_counted_once() {
     assert_eq!(recounted(&mut world, "/a/b/c"), "count=1000,bytes=2995");
 }
 
-/// Counting one deep subtree must not evict another, or a client could make the server count both again and again.
 #[test]
-fn totals_stay_cached_until_their_znodes_are_deleted() {
+fn totals_of_deep_subtrees_stay_until_their_znodes_are_deleted() {
     let mut world = World::new();
     let mut paths = Vec::new();
-    // The first two are large enough for a scan. The last is counted by a descent.
     for (top, depth, leaves) in [("/a", 64, 600), ("/b", 64, 600), ("/c", 3, 40)] {
         let mut path = top.to_owned();
         for _ in 0..depth {
@@ -384,13 +379,11 @@ fn totals_stay_cached_until_their_znodes_are_deleted() {
         (usage.znodes, usage.bytes)
     };
     assert_eq!(["/a", "/b", "/c"].map(|top| usage(&mut world, top)), [(665, 1330), (665, 1330), (44, 88)]);
-    let parent_of_leaves = &paths[paths.len() - 41];
-    assert!(["/a", "/b", parent_of_leaves].iter().all(|path| world.tree.subtrees.knows(world.tree.view(), path)));
     for (deleted, path) in (1..).zip(paths.iter().rev()) {
         apply(&mut world, OpCode::DELETE, &Txn::Delete { path: path.as_str().into() });
-        assert_eq!(usage(&mut world, "/c").0, 44_usize.saturating_sub(deleted));
+        assert_eq!(usage(&mut world, "/c").0, 44_u32.saturating_sub(deleted));
     }
-    assert_eq!(world.tree.subtrees.len(), 0);
+    assert_eq!(world.tree.subtrees.len(), 1, "only /zookeeper has children");
 }
 
 #[test]
