@@ -4,25 +4,34 @@ use std::collections::BTreeMap;
 
 use super::acl::{self, FEW_IDENTITIES, Verdicts};
 use super::auth;
-use crate::tree::{self, Change};
+use crate::tree::{self, AclEntry, Change};
 use crate::watch::{Tables, WatchTable, Watcher};
 use crate::wire::acl::{Id, Perms};
 
 /// Calls `hear` for each watcher that `change` triggers, and removes the triggered one-shot watches. [`may_hear`]
-/// decides whether the client is actually notified.
-pub fn fire(watches: &mut WatchTable, change: &Change, hear: impl FnMut(Watcher)) {
-    let tables = match change.tables {
+/// decides whether the client is actually notified. Returns the number of watches that it visited.
+pub fn fire(watches: &mut WatchTable, change: &Change, hear: impl FnMut(Watcher)) -> usize {
+    watches.fire(change.event, &change.path, tables_of(change), hear)
+}
+
+/// The watches that a change triggers.
+pub const fn tables_of(change: &Change) -> Tables {
+    match change.tables {
         tree::Tables::Data => Tables::Data,
         tree::Tables::Child => Tables::Child,
         tree::Tables::DataThenChild => Tables::DataThenChild,
-    };
-    watches.fire(change.event, &change.path, tables, hear);
+    }
 }
 
 /// Whether a client with these identities may be notified of a change. It needs READ permission on the znode
 /// (CVE-2024-23944). Its watch is consumed either way.
 pub fn may_hear(change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
-    acl::check(&change.acl, Perms::READ, identities, options).is_ok()
+    may_hear_under(&change.acl, identities, options)
+}
+
+/// Like [`may_hear`], for a change of which only the [ACL](Change::acl) is left.
+pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Options) -> bool {
+    acl::check(acl, Perms::READ, identities, options).is_ok()
 }
 
 /// Like [`may_hear`], for many changes. Caches the ACL checks of clients that have many identities.

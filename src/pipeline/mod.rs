@@ -50,7 +50,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::ending::begins_end;
-pub use self::event::{Hearers, fire, may_hear};
+pub use self::event::{Hearers, fire, may_hear, may_hear_under, tables_of};
 pub use self::follow::{Answered, Awaiting, DigestMismatch, FollowError, Followed, answer_of};
 pub use self::lead::MemberOptions;
 use self::local::Awaited;

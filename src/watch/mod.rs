@@ -17,14 +17,17 @@
 //!   outnumber the live ones.
 //! - The counters match the stored words.
 
+mod burst;
 mod paths;
 mod small_vec;
 mod watchers;
 
 use std::collections::BTreeMap;
 
+pub use self::burst::{Burst, Events, Fired, positions};
 use self::paths::{IndexEntry, PathSlot, Paths};
 use self::small_vec::SmallVec32;
+use self::watchers::Watchers;
 use crate::wire::watch_event::EventType;
 
 /// A connection, identified by a slot number that the server assigns. A closed connection must be
@@ -264,11 +267,12 @@ impl WatchTable {
         has_room || self.contains(path, WatcherType::Any, watcher)
     }
 
-    /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches.
+    /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns the
+    /// number of watches that it visited. A [`Burst`] needs fewer visits for many events.
     ///
     /// As in Apache, ancestors are searched only for data table events, and only if recursive watches exist. The caller
     /// checks whether the watcher may read the znode. The watch is consumed either way (`WatchManager`).
-    pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) {
+    pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) -> usize {
         debug_assert!(
             matches!(
                 (event, tables),
@@ -279,7 +283,7 @@ impl WatchTable {
             "{event:?} does not concern {tables:?}"
         );
         if self.paths.is_empty() {
-            return;
+            return 0;
         }
         let (concerned, spent) = match tables {
             Tables::Data => (IN_DATA, DATA_ONCE),
@@ -287,22 +291,30 @@ impl WatchTable {
             Tables::DataThenChild => (ALL, DATA_ONCE | CHILD_ONCE),
         };
         let mut hearing = std::mem::take(&mut self.hearing);
+        let mut steps = 0;
         if let Some(place) = self.paths.find(path) {
             let mut modes = 0;
-            for word in self.paths.watchers(place.slot).words() {
+            let words = self.paths.watchers(place.slot).words();
+            steps += words.len();
+            for word in words {
                 modes |= word;
                 if word & concerned != 0 {
                     hearing.push(word >> MODE_BITS);
                 }
             }
             if modes & spent != 0 {
-                self.spend(place, &hearing, spent);
+                self.spend(place.slot, spent);
+                if self.paths.watchers(place.slot).is_empty() {
+                    self.paths.release(place);
+                }
             }
         }
         if self.recursive_watches > 0 && tables != Tables::Child {
             let own = hearing.len();
             for slot in self.paths.above(path) {
-                for word in self.paths.watchers(slot).words() {
+                let words = self.paths.watchers(slot).words();
+                steps += words.len();
+                for word in words {
                     if word & DATA_RECURSIVE != 0 {
                         hearing.push(word >> MODE_BITS);
                     }
@@ -315,6 +327,15 @@ impl WatchTable {
         }
         hearing.drain(..).for_each(|watcher| hear(Watcher(watcher)));
         self.hearing = hearing;
+        steps
+    }
+
+    /// Whether firing an event at `path` may collect more than `max` recursive watches. One watcher can have one at
+    /// every ancestor, so the number of watchers does not bound them.
+    #[inline]
+    pub fn has_more_above(&self, path: &str, max: usize) -> bool {
+        self.recursive_watches > max
+            && self.paths.above(path).map(|slot| self.paths.watchers(slot).words().len()).sum::<usize>() > max
     }
 
     /// Removes a watcher's watches of type `kind` at `path`. Returns false if there were none.
@@ -427,26 +448,16 @@ impl WatchTable {
         })
     }
 
-    /// Removes the one-shot modes `spent` from the notified watchers of a path.
-    fn spend(&mut self, place: IndexEntry, hearing: &[u32], spent: Modes) {
-        let slot = place.slot;
-        for watcher in hearing {
-            let watcher = Watcher(*watcher);
-            let before = self.paths.watchers(slot).modes(watcher);
-            let modes = before & spent;
-            if modes != 0 {
-                self.count(before, before & !modes);
-                // Clear words in place and sweep once below, so that the list is not shifted for each watcher.
-                if self.paths.watchers_mut(slot).clear(watcher, modes) == 0 {
-                    self.no_longer_watching(slot, watcher);
-                }
+    /// Removes the one-shot modes `spent` from all watchers of a path. The caller releases the path if none remain.
+    fn spend(&mut self, slot: PathSlot, spent: Modes) {
+        let mut watchers = std::mem::replace(self.paths.watchers_mut(slot), Watchers::NONE);
+        watchers.remove_from_all(spent, |watcher, before| {
+            self.count(before, before & !spent);
+            if before & !spent == 0 {
+                self.no_longer_watching(slot, watcher);
             }
-        }
-        let watchers = self.paths.watchers_mut(slot);
-        watchers.sweep();
-        if watchers.is_empty() {
-            self.paths.release(place);
-        }
+        });
+        *self.paths.watchers_mut(slot) = watchers;
     }
 
     fn remove_modes(&mut self, slot: PathSlot, watcher: Watcher, removed: Modes) {

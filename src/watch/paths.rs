@@ -13,7 +13,7 @@ use std::hash::BuildHasher;
 use super::watchers::Watchers;
 
 /// The position of a path in `Paths::entries`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(transparent)]
 pub(super) struct PathSlot(pub(super) u32);
 

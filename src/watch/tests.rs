@@ -446,3 +446,75 @@ fn a_shared_path_counts_once_for_the_table_and_for_each_watcher() {
     let root = PATH_OVERHEAD_BYTES + WATCH_BYTES;
     assert_eq!((table.bytes(), table.bytes_of(A), table.bytes_of(B)), (root + 1, 0, root));
 }
+
+/// Includes watchers that take their events early, and bursts of every length.
+#[test]
+fn a_burst_agrees_with_single_events() {
+    let mut seed = 0x9E37_79B9_7F4A_7C15_u64;
+    let mut next = |bound: usize| {
+        seed ^= seed << 13;
+        seed ^= seed >> 7;
+        seed ^= seed << 17;
+        (seed >> 8) as usize % bound
+    };
+    let paths = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/a/x", "/z", "/z/1", "/z/2", "/z/2/3", "/q", "/q/w/e"];
+    let kinds = [WatchKind::Data, WatchKind::Child, WatchKind::Persistent, WatchKind::PersistentRecursive];
+    let events = [
+        (EventType::NodeCreated, Tables::Data),
+        (EventType::NodeChildrenChanged, Tables::Child),
+        (EventType::NodeDeleted, Tables::DataThenChild),
+    ];
+    let (mut table, mut burst, mut told) = (table(), Burst::default(), 0);
+    for _ in 0..400 {
+        table.drop_watcher(Watcher(next(12) as u32));
+        for _ in 0..next(20) {
+            let kinds = &kinds[..2 + next(3)];
+            table.add(paths[next(paths.len())], kinds[next(kinds.len())], Watcher(next(12) as u32));
+        }
+        let (mut single, mut expected, mut counts) = (table.clone(), [Events::MIN; 12], Vec::new());
+        for _ in 0..next(200) {
+            let (path, (event, tables)) = (paths[next(paths.len())], events[next(3)]);
+            let watchers = heard(&mut single, event, path);
+            if burst.add(&table, path, tables) {
+                watchers.iter().for_each(|watcher| expected[watcher.0 as usize] |= 1 << counts.len());
+                counts.push(watchers.len() as u64);
+            } else {
+                assert_eq!(watchers, []);
+            }
+            if let Some(early) = Some(next(60)).filter(|early| *early < 12) {
+                assert_eq!(burst.take(&table, Watcher(early as u32)), std::mem::take(&mut expected[early]));
+            }
+            if burst.is_full() {
+                break;
+            }
+        }
+        let mut fired = burst.fire(&mut table);
+        fired.watchers.sort_unstable();
+        let expected: Vec<_> = (0..).map(Watcher).zip(expected).filter(|(_, events)| *events != 0).collect();
+        assert_eq!(fired.watchers, expected);
+        assert_eq!(Vec::from_iter((0..counts.len()).map(|at| fired.count(at))), counts);
+        assert!(positions(fired.shared()).eq((0..counts.len()).filter(|at| counts[*at] > 1)));
+        assert_eq!((table.len(), table.bytes()), (single.len(), single.bytes()));
+        assert!(table.by_watcher().eq(single.by_watcher()));
+        told += counts.iter().sum::<u64>();
+    }
+    assert!(told > 10_000, "the test must let watches fire: {told}");
+}
+
+#[test]
+fn a_burst_visits_each_watch_once() {
+    let (mut table, mut burst) = (table(), Burst::default());
+    for watcher in (0..300).map(Watcher) {
+        table.add(["/a", "/b"][watcher.0 as usize % 2], WatchKind::PersistentRecursive, watcher);
+        table.add("/", WatchKind::Child, watcher);
+    }
+    assert_eq!(table.fire(EventType::NodeCreated, "/a/0", Tables::Data, |_| {}), 150 + 300);
+    assert!(table.has_more_above("/a/0", 299) && !table.has_more_above("/a/0", 450));
+    for number in 0..Events::BITS {
+        assert!(burst.add(&table, &format!("/{}/{number}", ["a", "b"][number as usize % 2]), Tables::Data));
+    }
+    assert!(burst.is_full());
+    let fired = burst.fire(&mut table);
+    assert_eq!((fired.steps, fired.watchers.len()), (2 * 150 + 300, 300));
+    assert!(fired.watchers.iter().all(|(_, events)| events.count_ones() == Events::BITS / 2));
+}

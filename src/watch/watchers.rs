@@ -1,7 +1,6 @@
 //! The watchers of one path, as words sorted by watcher. The high bits hold the watcher and the low bits its modes.
 //!
-//! Invariants: sorted, no watcher twice, and no word without a mode except between [`Watchers::clear`] and
-//! [`Watchers::sweep`].
+//! Invariants: sorted, no watcher twice, and no word without a mode.
 
 use super::small_vec::{FREE, SmallVec32};
 use super::{ALL, MODE_BITS, Modes, Watcher};
@@ -14,7 +13,7 @@ const _: () = assert!(Watcher::MAX << MODE_BITS | ALL == FREE, "the free marker 
 impl Watchers {
     pub(super) const NONE: Self = Self(SmallVec32::NONE);
 
-    pub(super) fn words(&self) -> impl Iterator<Item = u32> {
+    pub(super) fn words(&self) -> impl ExactSizeIterator<Item = u32> {
         self.0.as_slice().iter().copied()
     }
 
@@ -49,24 +48,27 @@ impl Watchers {
 
     /// Removes modes and returns the remaining ones.
     pub(super) fn remove(&mut self, watcher: Watcher, modes: Modes) -> Modes {
-        let left = self.clear(watcher, modes);
+        let at = self.find(watcher).expect("only a watcher's own modes are taken away");
+        let word = &mut self.0.as_mut_slice()[at];
+        *word &= !modes;
+        let left = *word & ALL;
         if left == 0 {
             self.sweep();
         }
         left
     }
 
-    /// Removes modes but keeps the word even if none remain. Call [`Self::sweep`] before any other kind of
-    /// modification.
-    pub(super) fn clear(&mut self, watcher: Watcher, modes: Modes) -> Modes {
-        let at = self.find(watcher).expect("only a watcher's own modes are taken away");
-        let word = &mut self.0.as_mut_slice()[at];
-        *word &= !modes;
-        *word & ALL
+    /// Removes modes from all watchers in one pass. Passes each affected watcher and its previous modes to `lost`.
+    pub(super) fn remove_from_all(&mut self, modes: Modes, mut lost: impl FnMut(Watcher, Modes)) {
+        for word in self.0.as_mut_slice().iter_mut().filter(|word| **word & modes != 0) {
+            lost(Watcher(*word >> MODE_BITS), *word & ALL);
+            *word &= !modes;
+        }
+        self.sweep();
     }
 
     /// Removes the words that have no mode.
-    pub(super) fn sweep(&mut self) {
+    fn sweep(&mut self) {
         self.0.retain(|word| word & ALL != 0);
     }
 

@@ -27,9 +27,10 @@ use std::task::Waker;
 
 use smallvec::SmallVec;
 
+use crate::admin::figures::Counter;
 use crate::ids::{SessionId, Zxid};
 use crate::latency::Tally;
-use crate::pipeline::auth::digest_md5::DigestMd5;
+use crate::pipeline::auth::{self, digest_md5::DigestMd5};
 use crate::pipeline::read;
 use crate::replica::message::{ConnectionId, ShardItem};
 use crate::rt::socket::Stream;
@@ -41,6 +42,7 @@ use super::deferred::Deferred;
 use super::identities::Identities;
 use super::load::Load;
 use super::secured::Secured;
+use super::stats::ShardStats;
 
 /// Reading from a connection pauses at this many pending requests.
 const QUEUE_MAX: usize = 4096;
@@ -408,10 +410,13 @@ impl Connection {
         self.enqueue(Queued::Write { xid, op, len: body_len + self.identities.bytes(), received });
     }
 
-    /// The next bytes for the socket: plaintext responses or TLS records.
-    pub(super) fn unsent(&mut self) -> &mut Vec<u8> {
+    /// The next bytes for the socket: plaintext responses or TLS records. Shared events are counted in `stats` here.
+    pub(super) fn unsent(&mut self, auth: &auth::Options, stats: &mut ShardStats) -> &mut Vec<u8> {
         if self.deferred.is_some() {
-            Deferred::advance(&mut self.deferred, &mut self.out);
+            let copied = Deferred::advance(&mut self.deferred, &mut self.out, &self.identities, auth);
+            self.stats.sent += copied.events;
+            stats.packets_sent += copied.events;
+            stats.figures.add(Counter::WatchBytes, copied.bytes);
         }
         let plain = self.deferred.as_mut().map_or(&mut self.out, |deferred| &mut deferred.ready);
         match &mut self.tls {

@@ -1,51 +1,73 @@
 //! Output whose watch events are not copied yet.
 //!
 //! One batch can cause millions of events: its changes times their watchers. So a large fan-out encodes each event
-//! once, into a [`Block`] that the watchers share. A watcher only notes its ranges, and copies them when its socket is
-//! ready. The order on a connection is fixed when the range is noted, so responses never overtake events.
+//! once, into a [`Block`] that the watchers share. A watcher only notes which of them it gets. When its socket is
+//! ready, it checks their ACLs and copies them, a slice at a time. The order on a connection is fixed when the events
+//! are noted, so responses never overtake events.
 
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use crate::pipeline::{auth, may_hear_under};
+use crate::tree::{AclEntry, Change};
+use crate::watch::{Events, positions};
+use crate::wire::acl::{Id, Perms};
+use crate::wire::watch_event::put_event_frame;
+
+use super::LENGTH_FIELD_LEN;
 use super::load::Load;
 
-/// The size of a block. It is also roughly the most that a connection copies between two yields.
-const BLOCK_BYTES: usize = 16 << 10;
+/// Roughly the most that a connection copies or skips between two yields.
+const SLICE_BYTES: usize = 16 << 10;
 
-/// Whole event frames. The block counts towards the shard's [`Load`] once, until the last watcher has copied it.
+/// Roughly the most identities that a connection looks up in ACLs between two yields.
+const SLICE_LOOKUPS: usize = 256;
+
+/// The events of one burst. The block counts towards the shard's [`Load`] once, until the last watcher has copied it.
 #[derive(Debug)]
 pub(super) struct Block {
-    frames: RefCell<Vec<u8>>,
-    capacity: usize,
+    frames: Vec<u8>,
+    /// Each event's place in `frames`, and its position in `acls` unless everyone may see it.
+    events: Vec<(Range<usize>, Option<usize>)>,
+    acls: Vec<Arc<AclEntry>>,
+    bytes: usize,
     load: Rc<Load>,
 }
 
 impl Block {
-    /// An empty block that has room for a frame of `len` bytes.
-    pub(super) fn new(len: usize, load: Rc<Load>) -> Rc<Self> {
-        let capacity = len.max(BLOCK_BYTES);
-        load.book(0, capacity);
-        Rc::new(Self { frames: Vec::with_capacity(capacity).into(), capacity, load })
+    pub(super) fn new(changes: &[&Change], load: Rc<Load>) -> Rc<Self> {
+        let (mut frames, mut events) = (Vec::new(), Vec::with_capacity(changes.len()));
+        let mut acls: Vec<Arc<AclEntry>> = Vec::new();
+        for change in changes {
+            let start = frames.len();
+            put_event_frame(&mut frames, change.event, &change.path, change.zxid);
+            let acl = (!change.acl.anyone.intersects(Perms::READ)).then(|| {
+                acls.iter().position(|known| Arc::ptr_eq(known, &change.acl)).unwrap_or_else(|| {
+                    acls.push(change.acl.clone());
+                    acls.len() - 1
+                })
+            });
+            events.push((start..frames.len(), acl));
+        }
+        frames.shrink_to_fit();
+        // The ACLs belong to the tree. Counting them in each block would let one long ACL close all its watchers.
+        let bytes = frames.len() + size_of_val(events.as_slice());
+        load.book(0, bytes);
+        Rc::new(Self { frames, events, acls, bytes, load })
     }
 
-    pub(super) fn has_room_for(&self, len: usize) -> bool {
-        self.frames.borrow().len() + len <= self.capacity
-    }
-
-    /// Appends a frame and returns its position.
-    pub(super) fn push(&self, frame: &[u8]) -> Range<usize> {
-        let frames = &mut *self.frames.borrow_mut();
-        frames.extend_from_slice(frame);
-        frames.len() - frame.len()..frames.len()
+    /// The memory that the block keeps in use.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
     }
 }
 
 impl Drop for Block {
     fn drop(&mut self) {
-        self.load.book(self.capacity, 0);
+        self.load.book(self.bytes, 0);
     }
 }
 
@@ -53,8 +75,52 @@ impl Drop for Block {
 enum Piece {
     /// Responses and events that only this connection gets.
     Own(Vec<u8>),
-    /// Events in a block. `pinned` is the block's size in the connection's first piece of it, and 0 in the others.
-    Shared { block: Rc<Block>, range: Range<usize>, pinned: usize },
+    /// The events in a block that this connection has not handled yet.
+    Shared(Rc<Block>, Events),
+}
+
+/// The events that a slice has copied, and their size without length fields.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Copied {
+    pub(super) events: u64,
+    pub(super) bytes: u64,
+}
+
+/// The work of one connection between two yields.
+struct Slice<'a> {
+    identities: &'a [Id<'a>],
+    auth: &'a auth::Options,
+    bytes: usize,
+    lookups: usize,
+    copied: Copied,
+}
+
+impl Slice<'_> {
+    /// Appends the `events` that the client may see to `ready`. Returns those that are left for the next slice.
+    fn copy(&mut self, block: &Block, mut events: Events, ready: &mut Vec<u8>) -> Events {
+        // Bit sets of positions in the block's ACLs, which are no more than its events.
+        let (mut checked, mut allowed): (Events, Events) = (0, 0);
+        for at in positions(events) {
+            let (range, acl) = &block.events[at];
+            let unchecked = acl.filter(|acl| checked >> acl & 1 == 0);
+            if self.bytes >= SLICE_BYTES || unchecked.is_some() && self.lookups >= SLICE_LOOKUPS {
+                break;
+            }
+            if let Some(acl) = unchecked {
+                self.lookups += self.identities.len();
+                checked |= 1 << acl;
+                allowed |= Events::from(may_hear_under(&block.acls[acl], self.identities, self.auth)) << acl;
+            }
+            if acl.is_none_or(|acl| allowed >> acl & 1 == 1) {
+                ready.extend_from_slice(&block.frames[range.clone()]);
+                self.copied.events += 1;
+                self.copied.bytes += (range.len() - LENGTH_FIELD_LEN) as u64;
+            }
+            self.bytes += range.len();
+            events &= events - 1;
+        }
+        events
+    }
 }
 
 /// The output of a connection that precedes its `out` buffer. It has at least one piece.
@@ -70,50 +136,52 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Appends the events at `range` to a connection's output, which consists of `deferred` and then `out`. Returns the
+    /// Appends `events` of a block to a connection's output, which consists of `deferred` and then `out`. Returns the
     /// additional memory in bytes.
     pub(super) fn push(
         deferred: &mut Option<Box<Self>>,
         out: &mut Vec<u8>,
         block: &Rc<Block>,
-        range: Range<usize>,
+        events: Events,
     ) -> usize {
         let this = deferred.get_or_insert_with(|| {
             Box::new(Self { ready: mem::take(out), pieces: VecDeque::new(), own: 0, pinned: 0 })
         });
-        let mut pinned = block.capacity;
-        if let Some(Piece::Shared { block: last_block, range: last, .. }) = this.pieces.back_mut()
-            && Rc::ptr_eq(last_block, block)
-        {
-            if out.is_empty() && last.end == range.start {
-                last.end = range.end;
-                return 0;
-            }
-            pinned = 0;
-        }
         if !out.is_empty() {
             this.own += out.len();
             this.pieces.push_back(Piece::Own(mem::take(out)));
         }
-        this.pinned += pinned;
-        this.pieces.push_back(Piece::Shared { block: block.clone(), range, pinned });
+        this.pinned += block.bytes;
+        this.pieces.push_back(Piece::Shared(block.clone(), events));
         size_of::<Piece>()
     }
 
-    /// Copies the next pieces to `ready` if it is empty. After the last piece, all remaining output is in `out`.
-    pub(super) fn advance(deferred: &mut Option<Box<Self>>, out: &mut Vec<u8>) {
-        let Some(this) = deferred.as_mut().filter(|this| this.ready.is_empty()) else { return };
-        while this.ready.len() < BLOCK_BYTES
+    /// Copies the next slice to `ready` if it is empty. It stays empty if the client may see no event of the slice.
+    /// After the last piece, all remaining output is in `out`.
+    pub(super) fn advance(
+        deferred: &mut Option<Box<Self>>,
+        out: &mut Vec<u8>,
+        identities: &[Id<'_>],
+        auth: &auth::Options,
+    ) -> Copied {
+        let Some(this) = deferred.as_mut().filter(|this| this.ready.is_empty()) else { return Copied::default() };
+        let mut slice = Slice { identities, auth, bytes: 0, lookups: 0, copied: Copied::default() };
+        while slice.bytes < SLICE_BYTES
             && let Some(piece) = this.pieces.pop_front()
         {
             match piece {
                 Piece::Own(bytes) => {
                     this.own -= bytes.len();
+                    slice.bytes += bytes.len();
                     this.ready.extend_from_slice(&bytes);
                 }
-                Piece::Shared { block, range, pinned } => {
-                    this.pinned -= pinned;
-                    this.ready.extend_from_slice(&block.frames.borrow()[range]);
+                Piece::Shared(block, events) => {
+                    let left = slice.copy(&block, events, &mut this.ready);
+                    if left != 0 {
+                        this.pieces.push_front(Piece::Shared(block, left));
+                        break;
+                    }
+                    this.pinned -= block.bytes;
                 }
             }
         }
@@ -122,6 +190,7 @@ impl Deferred {
             *out = mem::take(&mut this.ready);
             *deferred = None;
         }
+        slice.copied
     }
 
     /// The memory that belongs to this connection alone.
@@ -137,43 +206,83 @@ impl Deferred {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
+    use crate::ids::Zxid;
+    use crate::tree::Tables;
+    use crate::wire::acl::{Acl, AclList};
+    use crate::wire::watch_event::EventType;
+
+    const BURST: usize = Events::BITS as usize;
+
+    fn user(number: usize) -> Id<'static> {
+        Id { scheme: "digest".into(), id: format!("user{number}:x").into() }
+    }
+
+    fn change(number: usize, acl: AclList<'static>) -> Change {
+        let (event, path) = (EventType::NodeDataChanged, format!("/{number:04}").as_str().into());
+        Change { event, path, zxid: Zxid(1), acl: Arc::new(AclEntry::new(acl)), tables: Tables::Data, data_len: 0 }
+    }
+
+    fn frame(change: &Change) -> Vec<u8> {
+        let mut frame = Vec::new();
+        put_event_frame(&mut frame, change.event, &change.path, change.zxid);
+        frame
+    }
+
+    /// Returns all output, and the number of events in each slice.
+    fn drain(mut deferred: Option<Box<Deferred>>, mut out: Vec<u8>, identities: &[Id<'_>]) -> (Vec<u8>, Vec<u64>) {
+        let (mut sent, mut slices) = (Vec::new(), Vec::new());
+        while let Some(this) = &mut deferred {
+            assert!(this.ready.len() < 2 * SLICE_BYTES);
+            sent.append(&mut this.ready);
+            slices.push(Deferred::advance(&mut deferred, &mut out, identities, &auth::Options::default()).events);
+        }
+        ([sent, out].concat(), slices)
+    }
 
     #[test]
     fn shared_events_keep_their_place_and_count_once() {
         let load = Rc::new(Load::new(usize::MAX, 1, Arc::default()));
         let mut outputs = [(); 3].map(|()| (None, b"first".to_vec(), b"first".to_vec()));
-        let mut block = Block::new(0, load.clone());
-        for number in 0..3 * BLOCK_BYTES / 8 {
-            if !block.has_room_for(8) {
-                block = Block::new(8, load.clone());
-            }
-            let frame = (number as u64).to_be_bytes();
-            let range = block.push(&frame);
-            for (every, (deferred, out, expected)) in (1..).zip(&mut outputs).filter(|(every, _)| number % every == 0) {
-                Deferred::push(deferred, out, &block, range.clone());
-                expected.extend(frame);
+        let changes: Vec<_> = (0..20 * BURST).map(|number| change(number, AclList::OPEN)).collect();
+        let mut bytes = 0;
+        for burst in changes.chunks(BURST) {
+            let block = Block::new(&Vec::from_iter(burst), load.clone());
+            bytes += block.bytes();
+            for (every, (deferred, out, expected)) in (1..).zip(&mut outputs) {
+                let events = (0..BURST).step_by(every).fold(0, |events: Events, at| events | 1 << at);
+                Deferred::push(deferred, out, &block, events);
+                expected.extend(burst.iter().step_by(every).flat_map(frame));
                 if every == 3 {
                     out.extend(b"response");
                     expected.extend(b"response");
                 }
             }
         }
-        drop(block);
-        assert_eq!(load.held.get(), 3 * BLOCK_BYTES);
-        assert_eq!(outputs[0].0.as_ref().expect("deferred").pieces.len(), 3, "adjacent events are one piece");
-        for (mut deferred, mut out, expected) in outputs {
-            assert_eq!(deferred.as_ref().expect("deferred").pinned, 3 * BLOCK_BYTES);
-            let mut sent = Vec::new();
-            while let Some(this) = &mut deferred {
-                assert!(this.ready.len() < 2 * BLOCK_BYTES);
-                sent.append(&mut this.ready);
-                Deferred::advance(&mut deferred, &mut out);
-            }
-            assert!([sent, out].concat() == expected);
+        assert_eq!(load.held.get(), bytes);
+        assert_eq!(outputs[0].0.as_ref().expect("deferred").pieces.len(), 20, "a burst is one piece");
+        for (deferred, out, expected) in outputs {
+            assert_eq!(deferred.as_ref().expect("deferred").pinned, bytes);
+            assert!(drain(deferred, out, &[]).0 == expected);
         }
         assert_eq!(load.held.get(), 0);
+    }
+
+    #[test]
+    fn acls_are_checked_in_slices() {
+        let load = Rc::new(Load::new(usize::MAX, 1, Arc::default()));
+        let only = |number| AclList::from_entries([Acl { perms: Perms::READ, id: user(number) }].iter());
+        let changes: Vec<_> = (0..BURST).map(|number| change(number, only(number))).collect();
+        let drained = |changes: &[&Change], identities: &[Id<'_>]| {
+            let (mut deferred, mut out) = (None, Vec::new());
+            Deferred::push(&mut deferred, &mut out, &Block::new(changes, load.clone()), Events::MAX);
+            drain(deferred, out, identities)
+        };
+        // Four checks fill a slice, whether they allow their events or not.
+        let identities: Vec<_> = (0..SLICE_LOOKUPS / 4).map(user).collect();
+        let (sent, slices) = drained(&Vec::from_iter(&changes), &identities);
+        assert!(sent == Vec::from_iter(changes[..identities.len()].iter().flat_map(frame)));
+        assert_eq!(slices, [[4; BURST / 8], [0; BURST / 8]].concat());
+        assert_eq!(drained(&[&changes[0]; BURST], &identities).1, [BURST as u64], "one ACL is checked once");
     }
 }

@@ -1,16 +1,15 @@
-//! Passes watch events to their watchers: as copies while a turn's output is small, and [shared](super::deferred)
-//! beyond that.
+//! Passes watch events to their watchers.
+//!
+//! While a turn has little to do, each change finds its watchers and copies its event to them. But a batch can have
+//! millions of such pairs. So beyond a budget, the rest of the batch fires in [bursts](Burst), whose events are
+//! [shared](super::deferred). A watcher then costs one step per burst, and does the rest in its own task.
 
-use std::ops::Range;
-use std::rc::Rc;
-use std::sync::Arc;
-
-use crate::admin::figures::Counter;
-use crate::pipeline::Hearers;
+use crate::admin::figures::{Counter, Measure};
+use crate::pipeline::{self, Hearers};
 use crate::server::options::ShardOptions;
 use crate::tree::Change;
-use crate::watch::Watcher;
-use crate::wire::watch_event::put_event_frame;
+use crate::watch::{Burst, Events, Watcher, positions};
+use crate::wire::watch_event::{EventType, put_event_frame};
 
 use super::connection::Stage;
 use super::deferred::{Block, Deferred};
@@ -19,48 +18,99 @@ use super::{LENGTH_FIELD_LEN, State};
 /// Events are copied until a turn has this much output, which takes about 3 ms.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
+/// Changes fire one by one until a turn has visited this many watches. A visit need not produce output.
+const STEPS_MAX: usize = 16 << 10;
+
 /// The size of an event's frame without its path.
 const EVENT_BYTES: usize = 32;
 
-/// The events of one batch. Call [`State::end_run`] before any other output is added to a connection.
+/// A burst fires when its paths reach this size, because a watcher of one event keeps all of them in memory.
+const BURST_BYTES_MAX: usize = 256 << 10;
+
+/// The events of one batch. Some may be pending: call [`State::tell_pending`] before a response is added to a
+/// connection, and [`State::fire_pending`] before any watch is set or removed.
 #[derive(Default)]
 pub(super) struct FanOut<'c> {
     hearers: Hearers,
-    /// The block that takes the next shared event.
-    block: Option<Rc<Block>>,
-    run: Option<Run<'c>>,
-    /// The watchers of `run`.
-    watchers: Vec<Watcher>,
-    /// A reusable buffer for one frame.
-    frame: Vec<u8>,
+    /// A reusable list of one change's watchers.
+    hearing: Vec<Watcher>,
+    /// Present once the turn's budget is used up.
+    pending: Option<Box<Pending<'c>>>,
 }
 
-/// Consecutive events in one block that have the same watchers and the same ACL. Each watcher takes them in one step.
-struct Run<'c> {
-    first: &'c Change,
-    range: Range<usize>,
-    events: usize,
+/// Changes that have not fired yet.
+#[derive(Default)]
+struct Pending<'c> {
+    burst: Burst,
+    /// The change of each event in `burst`.
+    changes: Vec<&'c Change>,
+    path_bytes: usize,
 }
 
 impl State {
-    /// Sends the event of `change` to the `watchers` that are allowed to see it.
-    pub(super) fn tell_all<'c>(
-        &mut self,
-        options: &ShardOptions,
-        fan_out: &mut FanOut<'c>,
-        change: &'c Change,
-        watchers: &[Watcher],
-    ) {
-        let bytes = watchers.len() * (EVENT_BYTES + change.path.len());
-        if watchers.len() > 1 && self.turn.bytes + bytes > COPIED_BYTES_MAX {
-            return self.share(options, fan_out, change, watchers);
+    /// Sends the event of `change` to its watchers, now or with its burst.
+    pub(super) fn fire<'c>(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'c>, change: &'c Change) {
+        if fan_out.pending.is_some()
+            || self.turn.watch_steps > STEPS_MAX
+            || self.watches.has_more_above(&change.path, STEPS_MAX)
+        {
+            return self.add_pending(options, fan_out, change);
         }
-        self.end_run(options, fan_out);
-        for watcher in watchers {
-            self.tell(options, change, *watcher, &mut fan_out.hearers);
+        let FanOut { hearers, hearing, pending } = fan_out;
+        hearing.clear();
+        self.turn.watch_steps += pipeline::fire(&mut self.watches, change, |watcher| hearing.push(watcher));
+        self.count_watchers(change, hearing.len() as u64);
+        let bytes = hearing.len() * (EVENT_BYTES + change.path.len());
+        if hearing.len() > 1 && self.turn.bytes + bytes > COPIED_BYTES_MAX {
+            *pending = Some(Box::default());
+            let watchers: Vec<_> = hearing.iter().map(|watcher| (*watcher, 1)).collect();
+            return self.share(&[change], &watchers);
+        }
+        for watcher in hearing {
+            self.tell(options, change, *watcher, hearers);
         }
     }
 
+    #[inline(never)]
+    fn add_pending<'c>(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'c>, change: &'c Change) {
+        let pending = fan_out.pending.get_or_insert_default();
+        if pending.burst.add(&self.watches, &change.path, pipeline::tables_of(change)) {
+            pending.changes.push(change);
+            pending.path_bytes += change.path.len();
+            if pending.burst.is_full() || pending.path_bytes >= BURST_BYTES_MAX {
+                self.fire_pending(options, fan_out);
+            }
+        }
+    }
+
+    /// Sends the pending events of one watcher.
+    #[inline]
+    pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
+        let Some(pending) = &mut fan_out.pending else { return };
+        for at in positions(pending.burst.take(&self.watches, watcher)) {
+            self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers);
+        }
+    }
+
+    /// Sends all pending events.
+    pub(super) fn fire_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>) {
+        let Some(pending) = &mut fan_out.pending else { return };
+        let mut fired = pending.burst.fire(&mut self.watches);
+        self.turn.watch_steps += fired.steps;
+        for (at, change) in pending.changes.iter().enumerate() {
+            self.count_watchers(change, fired.count(at));
+        }
+        // A watcher that shares none of its events gets copies, so that it does not keep those of others in memory.
+        let shared = fired.shared();
+        for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
+            positions(events).for_each(|at| self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers));
+        }
+        self.share(&pending.changes, &fired.watchers);
+        pending.changes.clear();
+        pending.path_bytes = 0;
+    }
+
+    /// Copies an event to a watcher that is allowed to see it.
     fn tell(&mut self, options: &ShardOptions, change: &Change, watcher: Watcher, hearers: &mut Hearers) {
         // Nothing is sent after a connection's last response.
         let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.stage != Stage::Ending);
@@ -78,56 +128,33 @@ impl State {
         self.count_sent(watcher.0);
     }
 
-    /// Adds an event to the current run, or starts a new run with it.
+    /// Encodes the events of `changes` once, and adds each watcher's selection of them to its output.
     #[inline(never)]
-    fn share<'c>(
-        &mut self,
-        options: &ShardOptions,
-        fan_out: &mut FanOut<'c>,
-        change: &'c Change,
-        watchers: &[Watcher],
-    ) {
-        fan_out.frame.clear();
-        put_event_frame(&mut fan_out.frame, change.event, &change.path, change.zxid);
-        let len = fan_out.frame.len();
-        self.turn.bytes += len;
-        let has_room = fan_out.block.as_ref().is_some_and(|block| block.has_room_for(len));
-        let is_alike = |run: &Run<'_>| Arc::ptr_eq(&run.first.acl, &change.acl) && fan_out.watchers == watchers;
-        if !has_room || !fan_out.run.as_ref().is_some_and(is_alike) {
-            self.end_run(options, fan_out);
-            watchers.clone_into(&mut fan_out.watchers);
+    fn share(&mut self, changes: &[&Change], watchers: &[(Watcher, Events)]) {
+        if watchers.is_empty() {
+            return;
         }
-        let block = fan_out.block.take().filter(|_| has_room).unwrap_or_else(|| Block::new(len, self.load.clone()));
-        let range = fan_out.block.insert(block).push(&fan_out.frame);
-        let run = fan_out.run.get_or_insert_with(|| Run { first: change, range: range.clone(), events: 0 });
-        run.range.end = range.end;
-        run.events += 1;
-    }
-
-    /// Adds the current run, if there is one, to the output of its watchers.
-    #[inline]
-    pub(super) fn end_run(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>) {
-        if let Some(run) = fan_out.run.take() {
-            self.defer(options, fan_out, &run);
-        }
-    }
-
-    fn defer(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, run: &Run<'_>) {
-        let block = fan_out.block.as_ref().expect("a run is in a block");
-        let mut told = 0;
-        for watcher in &fan_out.watchers {
+        let block = Block::new(changes, self.load.clone());
+        self.turn.bytes += block.bytes();
+        for (watcher, events) in watchers {
             let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.stage != Stage::Ending);
-            if let Some(connection) = connection
-                && fan_out.hearers.may_hear(*watcher, run.first, &connection.identities, &options.auth)
-            {
-                self.turn.bytes +=
-                    Deferred::push(&mut connection.deferred, &mut connection.out, block, run.range.clone());
-                connection.stats.sent += run.events as u64;
+            if let Some(connection) = connection {
+                self.turn.bytes += Deferred::push(&mut connection.deferred, &mut connection.out, &block, *events);
                 Self::mark_dirty(connection, &mut self.dirty);
-                told += 1;
             }
         }
-        self.stats.packets_sent += told * run.events as u64;
-        self.stats.figures.add(Counter::WatchBytes, told * (run.range.len() - run.events * LENGTH_FIELD_LEN) as u64);
+    }
+
+    /// Records the number of a change's watchers, if it has any.
+    fn count_watchers(&mut self, change: &Change, watchers: u64) {
+        let measure = match change.event {
+            _ if watchers == 0 => return,
+            EventType::NodeCreated => Measure::NodeCreatedWatches,
+            EventType::NodeDeleted => Measure::NodeDeletedWatches,
+            EventType::NodeDataChanged => Measure::NodeChangedWatches,
+            EventType::NodeChildrenChanged => Measure::NodeChildrenWatches,
+            _ => return,
+        };
+        self.stats.figures.record(measure, watchers);
     }
 }

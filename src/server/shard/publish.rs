@@ -1,8 +1,8 @@
 //! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
 //! after them.
 //!
-//! Segments are processed in order. Within a segment, each change fires its watches before any later response. Queued
-//! reads run last, when the events for all changes that they can see are in the output buffers.
+//! Segments are processed in order. Within a segment, a connection gets the events of each change before any later
+//! response. Queued reads run last, when the events for all changes that they can see are in the output buffers.
 //!
 //! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
 //! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
@@ -11,16 +11,14 @@
 use std::hint::black_box;
 use std::rc::Rc;
 
-use crate::admin::figures::{Counter, Measure};
+use crate::admin::figures::Counter;
 use crate::latency;
-use crate::pipeline;
 use crate::replica::batch::{Published, Reply, ReplyKind, Segment};
 use crate::rt::clock;
 use crate::server::options::ShardOptions;
 use crate::time::Instant;
 use crate::tree::{AHEAD_MAX, Change};
 use crate::wire::header::RequestHeader;
-use crate::wire::watch_event::EventType;
 
 use super::connection::{OUT_MAX_BYTES, Queued, Stage};
 use super::fan_out::FanOut;
@@ -53,10 +51,12 @@ impl Shard {
         for reply in &segment.replies[usize::from(self.number)] {
             self.fire(&segment.changes[fired..reply.changes_before], fan_out);
             fired = reply.changes_before;
+            self.state.borrow_mut().tell_pending(&self.options, fan_out, State::watcher(reply.connection.slot));
             self.state.borrow_mut().deliver(reply, &segment.frames, now, &mut unblocked);
             self.send_portion();
         }
         self.fire(&segment.changes[fired..], fan_out);
+        self.state.borrow_mut().fire_pending(&self.options, fan_out);
         for slot in unblocked {
             while self.state.borrow_mut().run_unblocked(&self.options, slot, now) {
                 self.send_portion();
@@ -64,38 +64,18 @@ impl Shard {
         }
     }
 
-    /// Sends the watch events for `changes`.
+    /// Fires the watches of `changes`. Some events may stay pending in `fan_out`.
     fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fan_out: &mut FanOut<'c>) {
         if self.state.borrow().watches.is_empty() {
             return;
         }
-        let mut hearing = Vec::new();
-        // The change whose watchers are in `hearing`, and the number of watches before it.
-        let mut previous: Option<(&Change, usize)> = None;
         for (at, change) in changes.iter().enumerate() {
             if at % AHEAD_MAX == 0 {
                 look_ahead(&changes[at..]);
             }
-            // A repeated change has the same watchers, unless it has used up a watch.
-            let watches = self.state.borrow().watches.len();
-            let is_repeated = |(last, before): (&Change, usize)| {
-                before == watches && last.event == change.event && *last.path == *change.path
-            };
-            if hearing.is_empty() || !previous.is_some_and(is_repeated) {
-                hearing.clear();
-                pipeline::fire(&mut self.state.borrow_mut().watches, change, |watcher| hearing.push(watcher));
-                previous = Some((change, watches));
-            }
-            if hearing.is_empty() {
-                continue;
-            }
-            if let Some(measure) = measure_of(change.event) {
-                self.state.borrow_mut().stats.figures.record(measure, hearing.len() as u64);
-            }
-            self.state.borrow_mut().tell_all(&self.options, fan_out, change, &hearing);
+            self.state.borrow_mut().fire(&self.options, fan_out, change);
             self.send_portion();
         }
-        self.state.borrow_mut().end_run(&self.options, fan_out);
     }
 
     /// Flushes the output if it has reached `PORTION_BYTES`.
@@ -110,17 +90,6 @@ impl Shard {
 fn look_ahead(changes: &[Change]) {
     if let Some(next) = changes.first_chunk::<AHEAD_MAX>() {
         black_box(next.iter().fold(0, |seen, change| seen ^ change.path.len()));
-    }
-}
-
-/// The metric that counts the watchers notified of this event type.
-const fn measure_of(event: EventType) -> Option<Measure> {
-    match event {
-        EventType::NodeCreated => Some(Measure::NodeCreatedWatches),
-        EventType::NodeDeleted => Some(Measure::NodeDeletedWatches),
-        EventType::NodeDataChanged => Some(Measure::NodeChangedWatches),
-        EventType::NodeChildrenChanged => Some(Measure::NodeChildrenWatches),
-        _ => None,
     }
 }
 

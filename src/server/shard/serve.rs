@@ -305,7 +305,7 @@ impl Shard {
             return;
         }
         let stream = connection.stream.clone();
-        let unsent = connection.unsent();
+        let unsent = connection.unsent(&self.options.auth, &mut state.stats);
         match stream.try_write(unsent) {
             Ok(len) if len == unsent.len() => {
                 unsent.clear();
@@ -376,7 +376,7 @@ impl Shard {
                     Self::all_said(connection);
                     return;
                 }
-                let mut bytes = std::mem::take(connection.unsent());
+                let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
                 // The buffer may be held for a long time, and its capacity can be twice its length.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();

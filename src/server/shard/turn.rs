@@ -16,6 +16,8 @@ pub(super) struct Turn {
     answered: Vec<Answered>,
     /// Bytes of responses and events produced in this turn.
     pub(super) bytes: usize,
+    /// Watches that this turn has visited to find the watchers of changes.
+    pub(super) watch_steps: usize,
     /// How much this turn adds to the current round; see [`round_cost`](super::rounds::round_cost).
     pub(super) round_bytes: usize,
 }
@@ -64,7 +66,7 @@ impl State {
             connection.stats.latency.record_n(connection.stats.latency_last_us, count);
         }
         turn.answered.shrink_to(KEEP);
-        turn.bytes = 0;
+        (turn.bytes, turn.watch_steps) = (0, 0);
         rounds.count(std::mem::take(&mut turn.round_bytes));
     }
 }

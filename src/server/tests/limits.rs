@@ -77,6 +77,34 @@ fn large_multis_of_many_connections_are_all_answered() {
     server.stop();
 }
 
+/// The multi makes the rest of its batch fire in bursts. The responses of the single writes fall inside these bursts.
+#[test]
+fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
+    const SETS: usize = 2000;
+    const SINGLES: usize = 300;
+    let folder = tempfile::tempdir().expect("a folder");
+    let server = Server::start(watched(folder.path())).expect("starts");
+    let watchers: Vec<_> = (0..12).map(|_| connect(&server)).collect();
+    for watcher in &watchers {
+        add_watch(watcher, "/").expect("answered");
+    }
+    let mut out = Vec::new();
+    put_request(&mut out, 1, OpCode::MULTI, |out| put_sets(out, SETS));
+    let set = SetDataRequest { path: "/".into(), data: None, version: -1 };
+    (0..SINGLES).for_each(|_| put_request(&mut out, 2, OpCode::SET_DATA, |out| set.encode(out)));
+    (&watchers[0]).write_all(&out).expect("sent");
+    let events_before_response = |stream| {
+        std::iter::repeat_with(|| receive(stream)).take_while(|frame| header(frame).xid == Xid::NOTIFICATION).count()
+    };
+    assert_eq!(events_before_response(&watchers[0]), SETS);
+    assert_eq!([(); SINGLES].map(|()| events_before_response(&watchers[0])), [1; SINGLES]);
+    for watcher in &watchers[1..] {
+        send(watcher, OpCode::EXISTS, |out| PathWatchRequest { path: "/".into(), watch: false }.encode(out));
+        assert_eq!(events_before_response(watcher), SETS + SINGLES);
+    }
+    server.stop();
+}
+
 /// The events exceed the amount that one turn copies, so most of them use shared blocks.
 #[test]
 fn shared_events_arrive_before_the_responses_that_show_their_changes() {

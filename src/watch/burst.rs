@@ -1,0 +1,197 @@
+//! Finds the watchers of many events together, for batches with more events and watchers than a turn can pair up.
+//!
+//! [`WatchTable::fire`] visits every watcher of every event. A [`Burst`] first notes which events concern each watched
+//! path, as a bit set. It then visits each watcher of these paths once, and gives it all its events as one bit set. The
+//! result is the same as that of firing the events one by one.
+
+use std::collections::HashMap;
+use std::mem;
+
+use foldhash::fast::FixedState;
+
+use super::paths::PathSlot;
+use super::{
+    ALL, CHILD_ONCE, CHILD_PERSISTENT, DATA_ONCE, DATA_PERSISTENT, DATA_RECURSIVE, MODE_BITS, Modes, Tables,
+    WatchTable, Watcher,
+};
+
+/// A set of a burst's events. Bit 0 is the first event.
+pub type Events = u128;
+
+/// The positions of `events` in their burst, in order.
+pub fn positions(mut events: Events) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let at = (events != 0).then(|| events.trailing_zeros() as usize)?;
+        events &= events - 1;
+        Some(at)
+    })
+}
+
+/// Events that have happened but have not fired their watches yet. The table must not change until they have.
+#[derive(Debug, Default)]
+pub struct Burst {
+    /// All events so far.
+    events: Events,
+    touched: Vec<Touched>,
+    /// The positions in `touched`.
+    by_slot: HashMap<PathSlot, usize, FixedState>,
+    /// A position in `touched` for each pair of an event and a path that it concerns, in the order of the events.
+    log: Vec<usize>,
+    /// For each watcher that [took its events early](Self::take): `events` and the length of `log` at that time.
+    early: HashMap<Watcher, (Events, usize), FixedState>,
+    /// Scratch space for the events of each watcher. All zero between calls.
+    heard: Vec<Events>,
+}
+
+/// A watched path, and the events that concern it.
+#[derive(Debug)]
+struct Touched {
+    slot: PathSlot,
+    /// Its own events, by table.
+    data: Events,
+    child: Events,
+    /// The events of its descendants in the data table.
+    below: Events,
+}
+
+impl Touched {
+    /// The events for a watcher with these modes. A one-shot watch gets only the first event of its table.
+    fn heard_by(&self, modes: Modes) -> Events {
+        let first = |events: Events| events & events.wrapping_neg();
+        let of = |mode: Modes, events: Events| if modes & mode != 0 { events } else { 0 };
+        of(DATA_ONCE, first(self.data))
+            | of(DATA_PERSISTENT, self.data)
+            | of(DATA_RECURSIVE, self.data | self.below)
+            | of(CHILD_ONCE, first(self.child))
+            | of(CHILD_PERSISTENT, self.child)
+    }
+
+    /// The one-shot modes that these events use up.
+    fn spent(&self) -> Modes {
+        (if self.data != 0 { DATA_ONCE } else { 0 }) | (if self.child != 0 { CHILD_ONCE } else { 0 })
+    }
+}
+
+/// The result of a burst.
+#[derive(Debug, Default)]
+pub struct Fired {
+    /// Each watcher with the events that it has not taken yet. There is at least one event.
+    pub watchers: Vec<(Watcher, Events)>,
+    /// The number of watchers of each event, in binary: word `n` holds bit `n` of all these numbers.
+    digits: [Events; u32::BITS as usize],
+    /// The number of watches that were visited.
+    pub steps: usize,
+}
+
+impl Fired {
+    /// The number of watchers of the event at this position, including those that took it early.
+    pub fn count(&self, at: usize) -> u64 {
+        self.digits.iter().rev().fold(0, |count, digit| count << 1 | (digit >> at & 1) as u64)
+    }
+
+    /// The events that have more than one watcher.
+    pub fn shared(&self) -> Events {
+        self.digits[1..].iter().fold(0, |shared, digit| shared | digit)
+    }
+
+    /// Adds one to the count of each of `events`.
+    fn increment(&mut self, events: Events) {
+        let mut carry = events;
+        for digit in &mut self.digits {
+            (*digit, carry) = (*digit ^ carry, *digit & carry);
+            if carry == 0 {
+                return;
+            }
+        }
+    }
+}
+
+impl Burst {
+    /// Whether the burst must fire before it can take another event.
+    pub const fn is_full(&self) -> bool {
+        self.events == Events::MAX
+    }
+
+    /// Adds an event, without visiting its watchers. Returns false and adds nothing if it concerns no watched path.
+    ///
+    /// # Panics
+    /// If the burst is full.
+    pub fn add(&mut self, table: &WatchTable, path: &str, tables: Tables) -> bool {
+        let event = self.events.checked_add(1).expect("a full burst fires before it takes another event");
+        let logged = self.log.len();
+        if let Some(place) = table.paths.find(path) {
+            let touched = self.touch(place.slot);
+            touched.data |= if tables == Tables::Child { 0 } else { event };
+            touched.child |= if tables == Tables::Data { 0 } else { event };
+        }
+        if table.recursive_watches > 0 && tables != Tables::Child {
+            table.paths.above(path).for_each(|slot| self.touch(slot).below |= event);
+        }
+        let is_watched = self.log.len() > logged;
+        if is_watched {
+            self.events |= event;
+        }
+        is_watched
+    }
+
+    fn touch(&mut self, slot: PathSlot) -> &mut Touched {
+        let at = *self.by_slot.entry(slot).or_insert_with(|| {
+            self.touched.push(Touched { slot, data: 0, child: 0, below: 0 });
+            self.touched.len() - 1
+        });
+        self.log.push(at);
+        &mut self.touched[at]
+    }
+
+    /// Returns one watcher's events so far, without visiting other watchers. No later call returns them again.
+    pub fn take(&mut self, table: &WatchTable, watcher: Watcher) -> Events {
+        if table.left.get(watcher.0 as usize).is_none_or(|left| left.live == 0) {
+            return 0;
+        }
+        let (taken, logged) = self.early.insert(watcher, (self.events, self.log.len())).unwrap_or_default();
+        let touched = self.log[logged..].iter().map(|at| &self.touched[*at]);
+        let heard = touched.map(|touched| touched.heard_by(table.paths.watchers(touched.slot).modes(watcher)));
+        heard.fold(0, |all, events| all | events) & !taken
+    }
+
+    /// Finds the watchers of all events, removes the triggered one-shot watches, and empties the burst.
+    pub fn fire(&mut self, table: &mut WatchTable) -> Fired {
+        let mut fired = Fired::default();
+        if self.heard.len() < table.left.len() {
+            self.heard.resize(table.left.len(), 0);
+        }
+        for touched in self.touched.drain(..) {
+            // Neighbors mostly have the same modes.
+            let (mut modes, mut events, mut all_modes) = (0, 0, 0);
+            let words = table.paths.watchers(touched.slot).words();
+            fired.steps += words.len();
+            for word in words {
+                if word & ALL != modes {
+                    (modes, events) = (word & ALL, touched.heard_by(word));
+                    all_modes |= modes;
+                }
+                let heard = &mut self.heard[(word >> MODE_BITS) as usize];
+                if *heard == 0 && events != 0 {
+                    fired.watchers.push((Watcher(word >> MODE_BITS), 0));
+                }
+                *heard |= events;
+            }
+            if all_modes & touched.spent() != 0 {
+                table.spend(touched.slot, touched.spent());
+                table.paths.release_if_unwatched(touched.slot);
+            }
+        }
+        let mut watchers = mem::take(&mut fired.watchers);
+        watchers.retain_mut(|(watcher, events)| {
+            let heard = mem::take(&mut self.heard[watcher.0 as usize]);
+            fired.increment(heard);
+            *events = heard & !self.early.get(watcher).map_or(0, |(taken, _)| *taken);
+            *events != 0
+        });
+        self.events = 0;
+        self.by_slot.clear();
+        self.log.clear();
+        self.early.clear();
+        Fired { watchers, ..fired }
+    }
+}
