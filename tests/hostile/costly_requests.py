@@ -10,6 +10,8 @@ from tests.lib.client import Gone
 from tests.lib.frames import (
     ALL,
     OPEN,
+    READ,
+    WRITE,
     Op,
     acl,
     auth_body,
@@ -354,6 +356,41 @@ def many_events_for_many_watchers(arena):
         watcher.socket.close(reset=True)
 
 
+def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
+    """One multi changes 10,000 znodes, alternately below `top`/0 and `top`/1. Each path of `watched` gets a recursive watcher.
+    Returns how many events the last watcher has before its next response."""
+    client = arena.client()
+    paths = [f"{top}/{number % 2}/{number}" for number in range(10_000)]
+    client.ask_all(Op.CREATE, [create_body(top + below, b"", OPEN, 0) for below in ("", "/0", "/1")])
+    creates = [(Op.CREATE, create_body(path, b"", acls(number), 0)) for number, path in enumerate(paths)]
+    client.ask_all(Op.MULTI, [multi_body(creates[:5000]), multi_body(creates[5000:])])
+    watchers = [arena.client() for _ in watched]
+    for watcher, path in zip(watchers, watched):
+        watcher.ask(Op.ADD_WATCH, string(path) + i32(1))
+    body = multi_body([(Op.SET_DATA, set_data_body(path, b"", -1)) for path in paths])
+    arena.check_latency(lambda: check(client.ask(Op.MULTI, body)[1] == OK, "the multi failed"), rounds=2)
+    watchers[-1].get(top)
+    for watcher in watchers:
+        watcher.socket.close(reset=True)
+    return watchers[-1].events
+
+
+@attack(Standalone)
+def different_events_for_different_watchers(arena):
+    """One multi changes 10,000 znodes in two subtrees in turn, each with 300 recursive watchers: nobody waits, no event is late."""
+    events = change_below_watchers(arena, "/turns", ["/turns/0", "/turns/1"] * 300)
+    check(events == 10_000, f"{events} of 10,000 events came before the response")
+
+
+@attack(Standalone)
+def events_that_watchers_may_not_see(arena):
+    """300 recursive watchers may see one in 100 of 10,000 changes, and each has its own ACL: nobody waits for the checks."""
+    def acls(number):
+        return [(WRITE, "world", "anyone"), (READ, "ip", "127.0.0.0/8" if number % 100 == 0 else f"10.0.{number >> 8}.{number & 255}")]
+    events = change_below_watchers(arena, "/hidden", ["/hidden"] * 300, acls)
+    check(events == 200, f"a watcher got {events} events instead of 200")
+
+
 # --- multis and paths ----------------------------------------------------------------------------------
 
 @attack(Standalone)
@@ -480,7 +517,7 @@ def questions_about_everything(arena):
 
 
 class SmallTree(Standalone):
-    """A new server, for requests that scan all znodes. Those of earlier attacks would change their cost."""
+    """A new server, for attacks that count znodes. The many znodes of these and of other attacks would change each other's cost."""
 
 
 @attack(SmallTree)
@@ -489,3 +526,20 @@ def counts_of_many_clients(arena):
     clients = [arena.client() for _ in range(20)]
     fill(clients[0], "/counted", 20_000)
     arena.check_latency(lambda: ask_together(clients, Op.GET_ALL_CHILDREN_NUMBER, string("/counted"), 3))
+
+
+@attack(SmallTree)
+def quotas_and_counts_of_a_large_tree(arena):
+    """One multi sets quotas on 100 subtrees of 4,500 znodes, and all 450,000 are counted: nobody waits for that."""
+    client = arena.client()
+    tops = [f"/w/{number:02}" for number in range(100)]
+    client.ask_all(Op.CREATE, [create_body(root + top, b"", OPEN, 0) for root in ("", "/zookeeper/quota") for top in ("/w", *tops)])
+    # Encoding each create would take longer than the attack.
+    creates = multi_body([(Op.CREATE, create_body(f"/w/??/{number}", b"", OPEN, 0)) for number in range(4500)])
+    client.ask_all(Op.MULTI, [creates.replace(b"/w/??", top.encode()) for top in tops], window=4)
+    statistics = [f"/zookeeper/quota{top}/zookeeper_stats" for top in tops]
+    body = multi_body([(Op.CREATE, create_body(path, b"", OPEN, 0)) for path in statistics])
+    arena.check_latency(lambda: check(client.ask(Op.MULTI, body)[1] == OK, "the multi failed"), rounds=1)
+    usage = client.get(statistics[-1])[1]
+    check(usage == b"count=4501,bytes=0", f"the usage is {usage}")
+    arena.check_latency(lambda: client.ask_all(Op.GET_ALL_CHILDREN_NUMBER, [string("/w")] * 3), rounds=1)
