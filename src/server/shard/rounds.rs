@@ -29,7 +29,7 @@ use crate::wire::request::PathWatchRequest;
 use super::serve::Flow;
 use super::{Shard, State};
 
-/// Bytes of answers after which a round is full.
+/// A round is full once its responses reach this many bytes.
 const ROUND_BYTES: usize = 1 << 20;
 
 /// A long read fills the round if it runs this long past the end of its connection's turn.
@@ -65,7 +65,7 @@ impl Rounds {
         self.bytes += bytes;
     }
 
-    /// Whether large answers have to wait.
+    /// Whether the round is full, so that large responses have to wait.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= ROUND_BYTES
     }
