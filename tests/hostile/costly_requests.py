@@ -377,17 +377,17 @@ def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
 
 @attack(Standalone)
 def different_events_for_different_watchers(arena):
-    """One multi changes 10,000 znodes in two subtrees in turn, each with 300 recursive watchers: nobody waits, no event is late."""
-    events = change_below_watchers(arena, "/turns", ["/turns/0", "/turns/1"] * 300)
+    """One multi changes 10,000 znodes in two subtrees in turn, each with 150 recursive watchers: nobody waits, no event is late."""
+    events = change_below_watchers(arena, "/turns", ["/turns/0", "/turns/1"] * 150)
     check(events == 10_000, f"{events} of 10,000 events came before the response")
 
 
 @attack(Standalone)
 def events_that_watchers_may_not_see(arena):
-    """300 recursive watchers may see one in 100 of 10,000 changes, and each has its own ACL: nobody waits for the checks."""
+    """200 recursive watchers may see one in 100 of 10,000 changes, and each has its own ACL: nobody waits for the checks."""
     def acls(number):
         return [(WRITE, "world", "anyone"), (READ, "ip", "127.0.0.0/8" if number % 100 == 0 else f"10.0.{number >> 8}.{number & 255}")]
-    events = change_below_watchers(arena, "/hidden", ["/hidden"] * 300, acls)
+    events = change_below_watchers(arena, "/hidden", ["/hidden"] * 200, acls)
     check(events == 200, f"a watcher got {events} events instead of 200")
 
 

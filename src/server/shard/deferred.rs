@@ -24,7 +24,7 @@ use super::load::Load;
 const SLICE_BYTES: usize = 16 << 10;
 
 /// Roughly the most identities that a connection looks up in ACLs between two yields.
-const SLICE_LOOKUPS: usize = 256;
+const SLICE_LOOKUPS: usize = 64;
 
 /// The events of one burst. The block counts towards the shard's [`Load`] once, until the last watcher has copied it.
 #[derive(Debug)]
@@ -282,7 +282,7 @@ mod tests {
         let identities: Vec<_> = (0..SLICE_LOOKUPS / 4).map(user).collect();
         let (sent, slices) = drained(&Vec::from_iter(&changes), &identities);
         assert!(sent == Vec::from_iter(changes[..identities.len()].iter().flat_map(frame)));
-        assert_eq!(slices, [[4; BURST / 8], [0; BURST / 8]].concat());
+        assert_eq!(slices, [vec![4; identities.len() / 4], vec![0; (BURST - identities.len()) / 4]].concat());
         assert_eq!(drained(&[&changes[0]; BURST], &identities).1, [BURST as u64], "one ACL is checked once");
     }
 }
