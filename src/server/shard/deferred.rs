@@ -207,7 +207,7 @@ impl Deferred {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Zxid;
+    use crate::ids::{SessionId, Zxid};
     use crate::tree::Tables;
     use crate::wire::acl::{Acl, AclList};
     use crate::wire::watch_event::EventType;
@@ -220,7 +220,15 @@ mod tests {
 
     fn change(number: usize, acl: AclList<'static>) -> Change {
         let (event, path) = (EventType::NodeDataChanged, format!("/{number:04}").as_str().into());
-        Change { event, path, zxid: Zxid(1), acl: Arc::new(AclEntry::new(acl)), tables: Tables::Data, data_len: 0 }
+        Change {
+            event,
+            path,
+            zxid: Zxid(1),
+            acl: Arc::new(AclEntry::new(acl)),
+            tables: Tables::Data,
+            data_len: 0,
+            ended_session: SessionId::NONE,
+        }
     }
 
     fn frame(change: &Change) -> Vec<u8> {
