@@ -291,8 +291,8 @@ def case_tree(browser):
 
 
 def case_editing(browser):
-    """Create, set, set ACL and delete, with version checks and quotas."""
-    keys = {"admin.console.write": "true", "enforceQuota": "true"}
+    """Create, set, set ACL and delete, with version checks, quotas and the audit log."""
+    keys = {"admin.console.write": "true", "enforceQuota": "true", "audit.enable": "true"}
     with standalone(keys) as server, watched(browser, server, expected=r"status of 409 .*/api/edit"):
         client = connect(server)
         for path in ["/app", "/zookeeper/quota/app"]:
@@ -336,6 +336,9 @@ def case_editing(browser):
         bob = login(server, "digest", "bob", "right")
         assert api(server, "edit", own, post=True, headers=bob) == {"created": "/own"}
         assert api(server, "znode", {"path": "/own"}, headers=bob)["acl"][0]["id"] == digest("bob", "right")
+
+        for line in ["ip=127.0.0.7\toperation=setData", "user=bob,127.0.0.1\tip=127.0.0.1\toperation=create\tznode=/own"]:
+            wait(f"the audit log has {line}", lambda: line in server.log_tail(1 << 20).replace("127.0.0.1,bob", "bob,127.0.0.1"))
 
         browser.wait_text("h2", "1 B")
         browser.click("button", "Delete")
