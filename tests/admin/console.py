@@ -340,6 +340,8 @@ def case_editing(browser):
         for line in ["ip=127.0.0.7\toperation=setData", "user=bob,127.0.0.1\tip=127.0.0.1\toperation=create\tznode=/own"]:
             wait(f"the audit log has {line}", lambda: line in server.log_tail(1 << 20).replace("127.0.0.1,bob", "bob,127.0.0.1"))
 
+        browser.fill("[name=path]", "/app/café")
+        browser.press("Enter")
         browser.wait_text("h2", "1 B")
         browser.click("button", "Delete")
         browser.click("[type=submit]")

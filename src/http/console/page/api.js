@@ -57,9 +57,9 @@ const [COUNT, P50, P99, P999, MAX] = [0, 1, 2, 3, 4];
 
 const rateOf = (point, series) => ((series?.[COUNT] ?? 0) * 1000) / point.ms;
 
-const REFRESH_MIN_MS = 3000;
+const [REFRESH_MIN_MS, REFRESH_MAX_MS] = [2000, 15_000];
 
-/** A view that is not the overview waits this many times as long as its last request took. */
+/** A list waits this many times as long as its last request took, so that large ones cost the server little. */
 const REFRESH_FACTOR = 50;
 
 /** Loads data on demand and from time to time. `show(data, error)` receives only the newest result. */
@@ -70,7 +70,8 @@ function loader(load, show) {
     due = Infinity;
     const result = await load().then((data) => [data], (error) => [null, error]);
     if (own !== newest) return;
-    due = performance.now() + Math.max(REFRESH_MIN_MS, (performance.now() - begun) * REFRESH_FACTOR);
+    const pause = (performance.now() - begun) * REFRESH_FACTOR;
+    due = performance.now() + Math.min(Math.max(pause, REFRESH_MIN_MS), REFRESH_MAX_MS);
     show(...result);
   }
   return { reload, refresh: () => performance.now() >= due && reload() };

@@ -25,6 +25,9 @@ function memberCard(member) {
   // Without an epoch of its own, a report has that of its last transaction.
   const epoch = model.state.server.isStandalone ? null : report.epoch ?? (report.zxid && Number(BigInt(report.zxid) >> 32n));
   const lag = member.lag == null ? null : member.lag ? plural(member.lag, "write") : "none";
+  // Versions matter only during a migration or an upgrade.
+  const versions = new Set(model.state.members.map((other) => other.report.version).filter(Boolean));
+  const note = [versions.size > 1 && report.version && `${report.version}.`, member.source].filter(Boolean).join(" ");
   const pairs = [
     ["Last zxid", report.zxid && h("span.code", null, report.zxid)],
     report.role === "leader" ? ["Learners", count(report.learners?.length)] : ["Lag", lag],
@@ -45,7 +48,7 @@ function memberCard(member) {
     disk && h("div.disk", null,
       h("span", null, report.isDiskSlow ? "Disk, recently slow" : "Disk"), h("span", null, `${size(disk.free)} free of ${size(disk.total)}`),
       meter(1 - disk.free / disk.total, (report.isDiskSlow || report.isDiskLow) && "degraded")),
-    member.source && h("p.source", null, member.source, report.version && ` ${report.version}.`));
+    note !== "" && h("p.source", null, note));
 }
 
 function keyFigures() {
