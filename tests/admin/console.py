@@ -146,13 +146,14 @@ def case_views(browser):
         browser.wait_text("h1", or_degraded("Healthy", server))
         browser.wait_text(".figure", "150 ephemerals")
         check_history(server, other)
-        browser.wait("document.querySelector('.chart .line').getAttribute('d').includes('L')")
         browser.click("button", "1 hour")
         browser.wait_text("[aria-pressed=true]", "1 hour")
-        browser.click("button", "5 minutes")
+        browser.click("button", "1 min")
+        browser.wait("document.querySelector('.chart .line').getAttribute('d').includes('L')")
         shoot(browser, "standalone")
 
         browser.click("#nav a", "Requests")
+        other.exists("/")
         browser.click("button.select", "exists")
         browser.wait_text("h2", "Latency of exists")
         browser.wait_text("button.select", "decode")
@@ -188,8 +189,11 @@ def case_views(browser):
 
 def check_history(server, client):
     """Each request counts in exactly one point, even across `srst`, and a poll returns only new points."""
+    counts = {}
+
     def counted():
-        return sum(point["operations"].get("exists", [0])[0] for point in api(server, "overview")["points"])
+        counts.update({point["at"]: point["operations"].get("exists", [0])[0] for point in api(server, "overview")["points"]})
+        return sum(counts.values())
 
     for batch, total in [(300, 300), (40, 340), (7, 347)]:
         if batch == 7:
@@ -214,6 +218,8 @@ def check_frame(browser, server):
     assert browser.run(background) != light
     browser.click("#theme")
     assert browser.run(background) == light
+    browser.click("button", "1 min")
+    connect(server).exists("/")
     browser.resize(375, 700)
     for view, content in [("Overview", ".member"), ("Requests", "td"), ("Sessions", "td"), ("Quotas", "td"), ("Tree", ".children")]:
         browser.click("#nav a", view)

@@ -34,7 +34,9 @@ pub(super) struct Sample {
 /// A period that the page can show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Range {
-    /// Five minutes, with every sample.
+    /// One minute, with every sample.
+    Live,
+    /// Five minutes, with one point for five seconds. Opening the page does not change how the charts look.
     Minutes,
     /// One hour, with one point for about ten seconds.
     Hour,
@@ -43,11 +45,19 @@ pub(super) enum Range {
 impl Range {
     /// The shortest interval of a point. It is below the nominal one, because samples are never exactly on time.
     const fn step(self) -> Duration {
-        Duration::from_millis(if matches!(self, Self::Minutes) { 500 } else { 9500 })
+        Duration::from_millis(match self {
+            Self::Live => 500,
+            Self::Minutes => 4500,
+            Self::Hour => 9500,
+        })
     }
 
     const fn length(self) -> Duration {
-        Duration::from_secs(if matches!(self, Self::Minutes) { 300 } else { 3600 })
+        Duration::from_secs(match self {
+            Self::Live => 60,
+            Self::Minutes => 300,
+            Self::Hour => 3600,
+        })
     }
 }
 
@@ -71,7 +81,7 @@ pub(super) struct History {
     latest: Option<Arc<Sample>>,
     /// Why the last attempt to take a sample failed.
     failure: Option<Unavailable>,
-    tracks: [Track; 2],
+    tracks: [Track; 3],
     events: VecDeque<(WallTime, Event)>,
     /// When a slow sync was last counted.
     pub(super) slow_sync_at: Option<Instant>,
@@ -87,7 +97,7 @@ impl History {
         self.failure = sample.as_ref().err().copied();
         let Ok(sample) = sample.map(Arc::new) else { return };
         self.note_events(&sample);
-        for range in [Range::Minutes, Range::Hour] {
+        for range in [Range::Live, Range::Minutes, Range::Hour] {
             self.tracks[range as usize].add(range, &sample);
         }
         self.latest = Some(sample);

@@ -37,7 +37,11 @@ pub(super) async fn member(context: &Context) -> Reply {
 
 /// `GET overview?range=hour&since=AT`: the state of the ensemble, and the points of the history after `since`.
 pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
-    let range = if parameter(request, "range").as_deref() == Some("hour") { Range::Hour } else { Range::Minutes };
+    let range = match parameter(request, "range").as_deref() {
+        Some("hour") => Range::Hour,
+        Some("minutes") => Range::Minutes,
+        _ => Range::Live,
+    };
     let since = parameter(request, "since").and_then(|since| since.parse().ok()).unwrap_or(0);
     let sample = sampler::recent(context).await?;
     let reading = &sample.reading;

@@ -3,7 +3,7 @@
 
 const REQUEST_TIMEOUT_MS = 20_000;
 const POLL_TIMEOUT_MS = 5000;
-const RANGE_MS = { minutes: 300_000, hour: 3_600_000 };
+const RANGE_MS = { live: 60_000, minutes: 300_000, hour: 3_600_000 };
 
 /** The login's token is in sessionStorage. Unlike a cookie, it reaches neither other ports nor other sites' requests. */
 const TOKEN = "login";
@@ -32,7 +32,7 @@ const model = {
   state: null,
   failure: null,
   range: "minutes",
-  points: { minutes: [], hour: [] },
+  points: { live: [], minutes: [], hour: [] },
   isPaused: false,
 };
 
@@ -42,7 +42,7 @@ async function poll() {
   try {
     const since = model.points[range].at(-1)?.at ?? 0;
     const { state, points } = await api("overview", { range, since }, { timeout: POLL_TIMEOUT_MS });
-    if (model.state && model.state.server.startedAt !== state.server.startedAt) model.points = { minutes: [], hour: [] };
+    if (model.state && model.state.server.startedAt !== state.server.startedAt) model.points = { live: [], minutes: [], hour: [] };
     const newest = model.points[range].at(-1)?.at ?? 0;
     const all = [...model.points[range], ...points.filter((point) => point.at > newest)];
     model.points[range] = all.filter((point) => state.at - point.at <= RANGE_MS[range]);

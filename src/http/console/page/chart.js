@@ -48,8 +48,8 @@ function chart(label, { format, isLog = false, isFilled = false }) {
     const y = (value) => (floor - scale.share(value) * (floor - CHART.top)).toFixed(1);
     x = (at) => (CHART.left + (1 - (end - at) / span) * (width - CHART.left - CHART.right)).toFixed(1);
     const shown = points().find((point) => point.at === cursor);
-    const step = (model.range === "hour" ? 600_000 : 60_000) * (width < 420 ? 2 : 1);
-    const times = Array.from({ length: 7 }, (_, index) => (wall % step) + index * step).filter((age) => age < span && age > span / 30);
+    const step = { live: 15_000, minutes: 60_000, hour: 600_000 }[model.range] * (width < 420 ? 2 : 1);
+    const times = Array.from({ length: 7 }, (_, index) => (wall % step) + index * step).filter((age) => age < span && age > span / 20);
     const trace = (run) => `M${run.join("L")}h0`;
     const area = (run) => `${trace(run)}V${floor}H${run[0][0]}z`;
     patch(plot,
@@ -57,7 +57,7 @@ function chart(label, { format, isLog = false, isFilled = false }) {
         svg("line", { x1: CHART.left, x2: width - CHART.right, y1: y(tick), y2: y(tick) }),
         svg("text", { x: CHART.left - 8, y: y(tick), dy: 4, "text-anchor": "end" }, format(tick))])),
       svg("g", null, times.map((age) =>
-        svg("text", { x: x(end - age), y: CHART.height - 6, "text-anchor": "middle" }, clock(wall - age).slice(0, 5)))),
+        svg("text", { x: x(end - age), y: CHART.height - 6, "text-anchor": "middle" }, clock(wall - age).slice(0, step < 60_000 ? 8 : 5)))),
       svg("g", null, points().filter((point) => point.slowSyncs).map((point) =>
         svg("line", { class: "slow", x1: x(point.at), x2: x(point.at), y1: CHART.top, y2: floor }))),
       // The first line is on top.
@@ -100,7 +100,7 @@ function chart(label, { format, isLog = false, isFilled = false }) {
 
 /** The switch between the ranges of all charts. */
 const rangeChoice = (redraw) =>
-  choice("Time range", [["minutes", "5 minutes"], ["hour", "1 hour"]], model.range, async (range) => {
+  choice("Time range", [["live", "1 min"], ["minutes", "5 min"], ["hour", "1 hour"]], model.range, async (range) => {
     model.range = range;
     await poll();
     redraw();
