@@ -69,9 +69,7 @@ def restored(server, body, zxid):
 
 
 def metric(server, name):
-    """The value in `mntr`, which `monitor` must share."""
     lines = dict(line.split("\t") for line in four_letters(server.host, server.port, b"mntr").decode().splitlines())
-    assert command(server, "monitor").json()[name] == int(lines[f"zk_{name}"])
     return int(lines[f"zk_{name}"])
 
 
@@ -131,6 +129,7 @@ def limits():
         assert restore(server, body).status == 429
         names = "snapshot_rate_limited_count", "restore_rate_limited_count", "cnt_restore_time", "restore_error_count"
         assert [metric(server, name) for name in names] == [1, 1, 1, 0]
+        assert [command(server, "monitor").json()[name] for name in names] == [1, 1, 1, 0]
     with standalone("zoo", KEYS | {"admin.snapshot.enabled": "false", "admin.restore.enabled": "false"}) as server:
         assert command(server, "snapshot", headers=SUPER).status == restore(server, body).status == 503
 
