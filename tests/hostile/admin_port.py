@@ -6,6 +6,7 @@ import resource
 import socket
 import struct
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.admin.web import admin_keys, fetch
 from tests.hostile.arena import STORES, WAIT_SECONDS_MAX, Arena, attack, check, connect, fill, wait_for
@@ -164,7 +165,8 @@ def http_pipelining(arena):
 def http_listings_that_nobody_reads(arena):
     """With 2,000 sessions, 10,000 ephemerals and 100,000 watches, 120 connections request listings and do not read them."""
     arena.is_spent = True
-    clients = [connect(arena.server) for _ in range(2000)]
+    with ThreadPoolExecutor(50) as pool:  # concurrent sessions share their disk syncs
+        clients = list(pool.map(connect, [arena.server] * 2000))
     fill(clients[0], "/ephemerals", 10_000, EPHEMERAL)
     for number, client in enumerate(clients[:100]):
         client.ask(Op.SET_WATCHES, set_watches_body(0, exist=[f"/watched/{number}/{path}" for path in range(1000)]))
