@@ -4,13 +4,14 @@
 //! and the replica checks this at every tick ([`HangWatch`]). The log thread itself reports operations that have ended
 //! ([`SlowOperations`]). Only the replica counts them for `zk_fsync_threshold_exceed_count`. Operations that overlap in time count
 //! once, because one stall of the disk delays all of them.
+//!
+//! The callers supply the time, so that the simulator can run this code.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::ids::Zxid;
-use crate::rt::clock;
 use crate::storage::disk::Took;
 use crate::time::Instant;
 
@@ -19,21 +20,21 @@ const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of the log thread's disk. It is only used for warnings, so it needs no memory ordering.
 #[derive(Debug, Default)]
-pub(super) struct DiskWatch {
+pub struct DiskWatch {
     /// When the current disk operation began; 0 if there is none.
     since: AtomicU64,
 }
 
 impl DiskWatch {
     /// Records when the current operation began; `None` if the disk is idle.
-    pub(super) fn works_since(&self, since: Option<Instant>) {
+    pub fn works_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
     }
 }
 
 /// The replica's side: looks for operations that do not end, and decides which operations count.
 #[derive(Debug)]
-pub(super) struct HangWatch {
+pub struct HangWatch {
     threshold: Duration,
     /// The start time of the last operation that caused a warning, and the duration at which it causes the next
     /// warning.
@@ -43,13 +44,14 @@ pub(super) struct HangWatch {
 }
 
 impl HangWatch {
-    pub(super) fn new(threshold: Duration) -> Self {
+    /// An operation is slow if it takes longer than `threshold`.
+    pub fn new(threshold: Duration) -> Self {
         Self { threshold, told: None, counted_until: Instant::default() }
     }
 
     /// Warns if the current operation is too slow, and warns again when its duration has doubled. Returns whether the
     /// caller should count a slow operation.
-    pub(super) fn look(&mut self, disk: &DiskWatch, now: Instant) -> bool {
+    pub fn look(&mut self, disk: &DiskWatch, now: Instant) -> bool {
         let since = disk.since.load(Ordering::Relaxed);
         let lasts = now.since(Instant(since));
         if since == 0 || lasts.as_millis() <= self.threshold.as_millis() {
@@ -69,7 +71,7 @@ impl HangWatch {
     }
 
     /// Records that an operation was slow during `span`. Returns whether the caller should count it.
-    pub(super) fn note_slow(&mut self, span: Range<Instant>) -> bool {
+    pub fn note_slow(&mut self, span: Range<Instant>) -> bool {
         let is_new = span.start >= self.counted_until;
         self.counted_until = self.counted_until.max(span.end);
         is_new
@@ -78,7 +80,7 @@ impl HangWatch {
 
 /// The log thread's side: operations that have ended and took too long.
 #[derive(Debug)]
-pub(super) struct SlowOperations {
+pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
@@ -87,7 +89,8 @@ pub(super) struct SlowOperations {
 }
 
 impl SlowOperations {
-    pub(super) fn new(threshold: Duration) -> Self {
+    /// An operation is slow if it takes longer than `threshold`.
+    pub fn new(threshold: Duration) -> Self {
         Self { threshold, quiet_until: Instant::default(), unsaid: 0, step: None }
     }
 
@@ -96,15 +99,16 @@ impl SlowOperations {
         took.as_millis() > self.threshold.as_millis()
     }
 
-    /// Called when a batch is durable. If the write was too slow, returns its start and end times.
-    pub(super) fn written(&mut self, took: Took, through: Zxid) -> Option<Range<Instant>> {
+    /// Called when a batch is durable. If the write was too slow, returns its start and end times. Only then is
+    /// `clock` read.
+    pub fn written(&mut self, took: Took, through: Zxid, clock: impl FnOnce() -> Instant) -> Option<Range<Instant>> {
         let (write, sync) = (took.write.unwrap_or_default(), took.sync.unwrap_or_default());
         if !self.is_above(write + sync) {
             return None;
         }
-        let now = clock::now();
+        let now = clock();
         self.step = None;
-        if let Some(unsaid) = self.take_warning() {
+        if let Some(unsaid) = self.take_warning(now) {
             tracing::warn!(
                 target: "storage",
                 write_ms = write.as_millis() as u64,
@@ -119,7 +123,7 @@ impl SlowOperations {
     }
 
     /// Records a step of the log core, which may have blocked on the disk.
-    pub(super) fn stepped(&mut self, span: Range<Instant>) {
+    pub fn stepped(&mut self, span: Range<Instant>) {
         if self.is_above(span.end.since(span.start)) {
             self.step = Some(span);
         }
@@ -127,9 +131,9 @@ impl SlowOperations {
 
     /// Called when no write is in progress. Returns the time span of any other slow operation, such as creating a
     /// segment, saving epochs or renaming files.
-    pub(super) fn settled(&mut self) -> Option<Range<Instant>> {
+    pub fn settled(&mut self, clock: impl FnOnce() -> Instant) -> Option<Range<Instant>> {
         let span = self.step.take()?;
-        if let Some(unsaid) = self.take_warning() {
+        if let Some(unsaid) = self.take_warning(clock()) {
             tracing::warn!(
                 target: "storage",
                 took_ms = span.end.since(span.start).as_millis() as u64,
@@ -142,8 +146,7 @@ impl SlowOperations {
     }
 
     /// If a warning is due, returns the number of slow operations that were not logged since the last warning.
-    fn take_warning(&mut self) -> Option<u64> {
-        let now = clock::now();
+    fn take_warning(&mut self, now: Instant) -> Option<u64> {
         if now < self.quiet_until {
             self.unsaid += 1;
             return None;
@@ -158,6 +161,10 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
+
+    fn now() -> Instant {
+        Instant(5_000_000_000)
+    }
 
     #[test]
     fn writes_and_syncs_above_the_threshold_are_slow_and_told_once_in_a_while() {
@@ -174,15 +181,15 @@ mod tests {
             (took(0, Some(21_000)), true),
         ];
         for (took, is_slow) in cases {
-            assert_eq!(slow.written(took, Zxid(1)).is_some(), is_slow, "{took:?}");
+            assert_eq!(slow.written(took, Zxid(1), now).is_some(), is_slow, "{took:?}");
         }
         assert_eq!(slow.unsaid, 0, "the first is logged at once");
         for hangs_in_the_write in [took(50_000, Some(100)), took(50_000, None), took(11_000, Some(11_000))] {
-            assert!(slow.written(hangs_in_the_write, Zxid(2)).is_some());
+            assert!(slow.written(hangs_in_the_write, Zxid(2), now).is_some());
         }
         assert_eq!(slow.unsaid, 3, "those that follow within a second are counted");
         slow.quiet_until = Instant::default();
-        assert!(slow.written(took(0, Some(50_000)), Zxid(3)).is_some());
+        assert!(slow.written(took(0, Some(50_000)), Zxid(3), now).is_some());
         assert_eq!(slow.unsaid, 0, "and told with the next");
     }
 
@@ -223,11 +230,11 @@ mod tests {
         let mut slow = SlowOperations::new(20 * MS);
         let lasting = |ms| Instant(1)..Instant(1) + ms * MS;
         slow.stepped(lasting(20));
-        assert_eq!(slow.settled(), None);
+        assert_eq!(slow.settled(now), None);
         slow.stepped(lasting(30));
-        assert_eq!([slow.settled(), slow.settled()], [Some(lasting(30)), None]);
+        assert_eq!([slow.settled(now), slow.settled(now)], [Some(lasting(30)), None]);
         slow.stepped(lasting(30));
-        assert!(slow.written(Took { write: Some(30 * MS), sync: None }, Zxid(1)).is_some());
-        assert_eq!(slow.settled(), None, "it was that write");
+        assert!(slow.written(Took { write: Some(30 * MS), sync: None }, Zxid(1), now).is_some());
+        assert_eq!(slow.settled(now), None, "it was that write");
     }
 }

@@ -90,7 +90,7 @@ pub(super) fn run(
             return ended;
         }
         if !core.is_appending()
-            && let Some(span) = reporter.slow.settled()
+            && let Some(span) = reporter.slow.settled(clock::now)
         {
             reporter.send(LogMessage::SlowDisk(span));
         }
@@ -157,7 +157,7 @@ impl Reporter<'_> {
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,
                 Report::Durable { through, took } => {
-                    if let Some(span) = self.slow.written(took, through) {
+                    if let Some(span) = self.slow.written(took, through, clock::now) {
                         self.send(LogMessage::SlowDisk(span));
                     }
                 }

@@ -8,6 +8,7 @@
 //! | `storage_folder` | opens, locks and recovers the data directory |
 //! | `takeover` | imports and exports Apache's data |
 //! | `shard/` | one executor's share of the clients |
+//! | [`back_pressure`] | limits for a client that does not read its responses |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
 //! | `messages` | the messages to the replica and the log thread |
@@ -17,12 +18,13 @@
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
-//! | `disk_watch` | warnings about a slow or hanging disk |
+//! | [`disk_watch`] | warnings about a slow or hanging disk |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
+pub mod back_pressure;
 mod backlog;
-mod disk_watch;
+pub mod disk_watch;
 pub mod embedded;
 mod learner_stream;
 mod log_thread;
@@ -38,3 +40,5 @@ mod storage_folder;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
+
+pub use peers::View as PeerView;

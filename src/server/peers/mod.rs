@@ -35,6 +35,7 @@ use std::time::Duration;
 
 pub(super) use events::Signal;
 pub(super) use outbox::SendQueue;
+pub use view::View;
 
 use super::learner_stream::LearnerStreams;
 use super::options::PeerOptions;
@@ -49,7 +50,6 @@ use crate::storage::apache::SnapWriter;
 use events::Events;
 use leader::Leader;
 use links::Links;
-use view::View;
 use votes::Votes;
 
 /// Delay between two attempts to open the election port.

@@ -7,7 +7,8 @@ use super::PeerOptions;
 use crate::ids::ServerId;
 use crate::quorum::{Member, Membership};
 
-pub(super) struct View {
+/// The servers whose addresses this server knows, and so can connect to.
+pub struct View {
     known: RefCell<Known>,
 }
 
@@ -19,13 +20,14 @@ struct Known {
 }
 
 impl View {
-    pub(super) fn new(options: &PeerOptions) -> Self {
+    /// Starts with the configurations that were loaded from the files.
+    pub fn new(options: &PeerOptions) -> Self {
         let (committed, last_seen) = (options.membership.clone(), options.last_seen.clone());
         Self { known: RefCell::new(Known { committed, last_seen, own: options.own.clone() }) }
     }
 
     /// Replaces both configurations.
-    pub(super) fn configure(&self, my_id: ServerId, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
+    pub fn configure(&self, my_id: ServerId, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         let mut known = self.known.borrow_mut();
         if let Some(own) = committed.members.get(&my_id) {
             known.own = Some(own.clone());
@@ -34,14 +36,14 @@ impl View {
     }
 
     /// Looks up a member. The committed configuration takes precedence.
-    pub(super) fn member(&self, id: ServerId) -> Option<Member> {
+    pub fn member(&self, id: ServerId) -> Option<Member> {
         let known = self.known.borrow();
         let newer = || known.last_seen.as_ref().and_then(|newer| newer.members.get(&id));
         known.committed.members.get(&id).or_else(newer).cloned()
     }
 
     /// Whether either configuration contains the server.
-    pub(super) fn is_member(&self, id: ServerId) -> bool {
+    pub fn is_member(&self, id: ServerId) -> bool {
         let known = self.known.borrow();
         let is_in = |membership: &Arc<Membership>| membership.members.contains_key(&id);
         is_in(&known.committed) || known.last_seen.as_ref().is_some_and(is_in)

@@ -11,10 +11,7 @@
 //! [`QUEUE_PAUSE_BYTES`] or [`WAITING_READS_MAX`] reads. It closes the connection at [`OUT_MAX_BYTES`] of output. Only
 //! watch events and the responses to queued reads can reach that limit.
 //!
-//! **Slow readers.** A client may send many requests before it reads the first response, and it pings while it reads
-//! slowly. At [`OUT_PAUSE_BYTES`] of unsent responses, its requests are no longer executed but are still read, up to
-//! [`READ_AHEAD_MAX`]. If it sends even more, up to [`OUT_AHEAD_BYTES`] of responses are prepared. Further requests
-//! stay in the socket, where their arrival still counts as a heartbeat.
+//! **Slow readers.** [`BackPressure`] decides when the requests of a client that does not read its responses pause.
 //!
 //! The [`Load`] bounds all connections of a shard together. If too many requests wait for the disk, the shard stops
 //! reading from connections that would add more. Reads that can be answered at once continue. If unsent responses and
@@ -33,6 +30,7 @@ use crate::pipeline::auth::digest_md5::DigestMd5;
 use crate::pipeline::read;
 use crate::replica::message::{ConnectionId, ShardItem};
 use crate::rt::socket::Stream;
+use crate::server::back_pressure::BackPressure;
 use crate::time::{Instant, WallTime};
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
@@ -60,16 +58,6 @@ pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 /// the client does not read, and each response can hold a maximum-size znode. Long reads ([`read::is_long`]) are never
 /// queued: see [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
-
-/// A connection's requests are not executed while this many response bytes are unsent.
-pub(super) const OUT_PAUSE_BYTES: usize = 1 << 20;
-
-/// The higher limit for a client that has also sent [`READ_AHEAD_MAX`] of requests. It probably sends all its requests
-/// before it reads a response, so the lower limit would cause a deadlock.
-pub(super) const OUT_AHEAD_BYTES: usize = 16 << 20;
-
-/// Maximum bytes of requests that are read ahead while the client is not reading its responses.
-pub(super) const READ_AHEAD_MAX: usize = 8 << 20;
 
 /// A connection is closed beyond this many bytes of unsent responses and events. No single response is this large.
 pub(super) const OUT_MAX_BYTES: usize = 256 << 20;
@@ -298,9 +286,13 @@ impl Connection {
     }
 
     /// Whether request execution is paused because the client has too many unread responses.
-    pub(super) fn waits_for_client(&self) -> bool {
-        let is_ahead = self.read_ahead >= READ_AHEAD_MAX;
-        self.out_bytes() + self.in_writer >= if is_ahead { OUT_AHEAD_BYTES } else { OUT_PAUSE_BYTES }
+    fn waits_for_client(&self) -> bool {
+        self.back_pressure().pauses_requests()
+    }
+
+    #[inline]
+    pub(super) fn back_pressure(&self) -> BackPressure {
+        BackPressure { unsent: self.out_bytes() + self.in_writer, read_ahead: self.read_ahead }
     }
 
     /// The memory of the output that the writer task has not taken yet, including shared events.
@@ -316,9 +308,8 @@ impl Connection {
     /// Whether the shard should keep reading requests although it does not execute them yet.
     pub(super) fn reads_ahead(&self) -> bool {
         self.stage == Stage::Open
-            && self.waits_for_client()
+            && self.back_pressure().reads_ahead()
             && !self.waits_for_disk()
-            && self.read_ahead < READ_AHEAD_MAX
             && self.load.allows_reading_ahead()
     }
 

@@ -643,7 +643,7 @@ impl State {
                 if connection.waits_for_disk() || connection.is_alive_while_held(now) {
                     // A slow disk, leader or quorum has paused reading, so the client's pings are still in the socket.
                     connection.heard = now;
-                } else if connection.waits_for_client() && connection.has_unread_news() {
+                } else if connection.back_pressure().has_unread_heartbeat(|| connection.has_unread_news()) {
                     // Once the shard stops reading ahead, this client's pings also stay in the socket.
                     connection.heard = now;
                 }

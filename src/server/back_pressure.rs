@@ -1,0 +1,46 @@
+//! Decides how a shard treats a client that does not read its responses. It does no I/O, so the simulator runs it too.
+//!
+//! A client may send many requests before it reads the first response, and it pings while it reads slowly. At 1 MiB of
+//! unsent responses, its requests are no longer executed, but up to 8 MiB of them are still read. If it sends even
+//! more, up to 16 MiB of responses are prepared. Further requests stay in the socket, where their arrival still counts
+//! as a heartbeat.
+
+/// A connection's requests are not executed while this many response bytes are unsent.
+const OUT_PAUSE_BYTES: usize = 1 << 20;
+
+/// The higher limit for a client that has also sent [`READ_AHEAD_MAX`] of requests. It probably sends all its requests
+/// before it reads a response, so the lower limit would cause a deadlock.
+const OUT_AHEAD_BYTES: usize = 16 << 20;
+
+/// Maximum bytes of requests that are read ahead while the client is not reading its responses.
+const READ_AHEAD_MAX: usize = 8 << 20;
+
+/// The bytes that one connection has buffered in each direction.
+#[derive(Clone, Copy, Debug)]
+pub struct BackPressure {
+    /// Responses and events that the socket has not accepted yet.
+    pub unsent: usize,
+    /// Requests that were read from the socket but not executed.
+    pub read_ahead: usize,
+}
+
+impl BackPressure {
+    /// Whether the connection's requests must wait until the client has read more responses.
+    #[inline]
+    pub const fn pauses_requests(self) -> bool {
+        self.unsent >= if self.read_ahead >= READ_AHEAD_MAX { OUT_AHEAD_BYTES } else { OUT_PAUSE_BYTES }
+    }
+
+    /// Whether the shard keeps reading requests although they are paused.
+    #[inline]
+    pub const fn reads_ahead(self) -> bool {
+        self.pauses_requests() && self.read_ahead < READ_AHEAD_MAX
+    }
+
+    /// Whether the client counts as alive although the shard may have read nothing from it. `has_unread_news` tells
+    /// whether the socket has received data since the last check, which costs a system call.
+    #[inline]
+    pub fn has_unread_heartbeat(self, has_unread_news: impl FnOnce() -> bool) -> bool {
+        self.pauses_requests() && has_unread_news()
+    }
+}
