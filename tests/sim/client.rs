@@ -139,6 +139,7 @@ pub struct Sight<'a> {
     pub reconfigures: Option<u64>,
     /// Whether reconfigurations may also replace the whole member list.
     pub replaces_members: bool,
+    pub has_long_names: bool,
     pub trace: bool,
 }
 
@@ -385,6 +386,10 @@ impl Client {
                 self.delete(sight, &lock)
             }
             79..84 => self.create(sight, "/s/n-", PERSISTENT_SEQUENTIAL),
+            84..87 if sight.has_long_names => {
+                let name = "n".repeat(sight.random.between(2_000, 7_000) as usize);
+                self.create(sight, &format!("/e/{name}-"), EPHEMERAL_SEQUENTIAL)
+            }
             84..87 => self.create(sight, "/e/n-", EPHEMERAL_SEQUENTIAL),
             87..90 => {
                 let number = sight.random.below(1 + self.next_value);

@@ -25,8 +25,8 @@ use crate::world::{Due, World};
 const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 /// `initLimit` and `syncLimit`.
-const INIT_LIMIT: u32 = 10;
-const SYNC_LIMIT: u32 = 5;
+pub const INIT_LIMIT: u32 = 10;
+pub const SYNC_LIMIT: u32 = 5;
 
 /// A server's ensemble options.
 pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
@@ -66,7 +66,10 @@ const fn index_of(server: ServerId) -> usize {
 impl World {
     /// Sends a server's vote.
     pub fn notify(&mut self, from: usize, to: ServerId, bytes: Arc<[u8]>) {
-        let to = index_of(to);
+        let (is_known, to) = (self.knows_address(from, to), index_of(to));
+        if !is_known && !self.network.electors.contains(&(from.min(to), from.max(to))) {
+            return;
+        }
         let slot = self.network.votes.entry((from, to)).or_default();
         slot.waiting = Some(bytes);
         if !std::mem::replace(&mut slot.is_due, true) {
@@ -92,6 +95,7 @@ impl World {
         slot.is_due = false;
         let bytes = slot.waiting.take().expect("it was there just now");
         slot.sent = Some(bytes.clone());
+        self.network.electors.insert((from.min(to), from.max(to)));
         self.trace(|| {
             format!("vote of {from} to {to}: {:?}", zoo_server::wire::election::Notification::decode(&bytes))
         });
@@ -128,12 +132,12 @@ impl World {
         if self.process(server).is_none_or(|process| process.dials.get(&dial) != Some(&None)) {
             return;
         }
-        let leader = index_of(target);
+        let (is_known, leader) = (self.knows_address(server, target), index_of(target));
         let is_open = self.servers[leader].process.as_ref().is_some_and(|process| process.is_listening);
-        if !is_open || !self.network.can_connect(server, leader) {
+        if !is_known || !is_open || !self.network.can_connect(server, leader) {
             // Retry for as long as `initLimit` allows, like Apache's learners.
             let attempts = INIT_LIMIT * self.plan.tick_ms / 100;
-            if attempt < attempts {
+            if is_known && attempt < attempts {
                 return self.at(100_000, Due::Dial { server, life, dial, target, attempt: attempt + 1 });
             }
             self.process(server).expect("it dials").dials.remove(&dial);

@@ -1,6 +1,6 @@
 //! A server's configuration files, written in the same order as in `src/config/dynamic.rs`: write the proposed
 //! configuration, write the committed one, remove the proposed one. A process can crash between any two steps, and a
-//! folder can reject all writes for a while.
+//! folder can reject all writes for a while. Some runs also write the real files ([`crate::folder`]).
 
 use std::sync::Arc;
 
@@ -42,6 +42,7 @@ impl World {
         let (mut held, mut proposed) = self.servers[server].configurations.clone().unwrap_or((first, None));
         if last_seen.is_some() {
             proposed.clone_from(&last_seen);
+            self.save_files(server, &held, proposed.as_deref());
             self.servers[server].configurations = Some((held.clone(), proposed.clone()));
             if self.is_last_step(server) {
                 return false;
@@ -49,12 +50,14 @@ impl World {
         }
         if committed.version > held.version {
             held = committed;
+            self.save_files(server, &held, proposed.as_deref());
             proposed = proposed.filter(|proposed| proposed.version > held.version);
             self.servers[server].configurations = Some((held.clone(), proposed));
             if self.is_last_step(server) {
                 return false;
             }
         }
+        self.save_files(server, &held, last_seen.as_deref());
         self.servers[server].configurations = Some((held, last_seen));
         self.tell_replica(server, Event::Configured);
         true

@@ -41,8 +41,8 @@ const EARLY: &[u64] = &[
     1019931, // A member with a full disk returned to the election before the others had finished.
 ];
 
-/// These seeds run with their ordinary plan. Add new ones here.
-const LATER: &[u64] = &[
+/// These seeds are older than the faults of `Plan::add_rare_faults`, and run without them.
+const MIDDLE: &[u64] = &[
     10014,  // With a full disk, a server followed in an epoch that was not durable.
     11467,  // A power cut hit a server whose log ended before its snapshot, and it never started again.
     16936,  // A reconfiguration needed a member whose history was not proven.
@@ -61,10 +61,17 @@ const LATER: &[u64] = &[
     6450,   // Only the new members had logged a reconfiguration, and no leader could win against them.
 ];
 
+/// These seeds run with their ordinary plan. Add new ones here.
+const LATER: &[u64] = &[];
+
 pub fn seeds() -> impl Iterator<Item = u64> {
-    EARLY.iter().chain(LATER).copied()
+    EARLY.iter().chain(MIDDLE).chain(LATER).copied()
 }
 
 pub fn is_early(seed: u64) -> bool {
     EARLY.contains(&seed)
+}
+
+pub fn has_rare_faults(seed: u64) -> bool {
+    !EARLY.contains(&seed) && !MIDDLE.contains(&seed)
 }

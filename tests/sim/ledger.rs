@@ -165,6 +165,8 @@ pub struct Ledger {
     /// Whether to check that each commit is on the disks of a quorum.
     pub checks_quorum: bool,
     pub handles: Handles,
+    /// Ends of sessions whose records do not list the ephemerals.
+    pub long_ends: u64,
     shown_count: u64,
     /// The versions of the reconfigurations that clients have just seen succeed.
     pub told_configurations: Vec<i64>,
@@ -186,6 +188,7 @@ impl Ledger {
             reconfigured: None,
             checks_quorum: true,
             handles: Handles::default(),
+            long_ends: 0,
             shown_count: 0,
             told_configurations: Vec::new(),
         }
@@ -278,6 +281,7 @@ impl Ledger {
 
     /// Records that a server has appended a record to its log.
     pub fn appended(&mut self, server: usize, zxid: Zxid, bytes: &[u8]) -> Verdict {
+        crate::apache::check_record(server, zxid, bytes)?;
         let truth = &mut self.truths[server];
         if zxid <= truth.last() {
             return Err(format!("server {server} logs {zxid} behind {}", truth.last()));
@@ -482,6 +486,7 @@ impl Ledger {
         };
         if matches!(record.txn, Txn::CloseSession { .. }) {
             self.handles.ended(request.0, zxid);
+            self.long_ends += u64::from(matches!(record.txn, Txn::CloseSession { paths: None }));
         }
         self.model.apply(&record.header, &record.txn)?;
         self.entries.push(Entry {

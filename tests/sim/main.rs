@@ -8,6 +8,10 @@
 //! ended or moved sessions get no responses. A session may have several connections at once ([`double`]). [`run`] first
 //! checks safety under faults. It then heals a quorum, and checks progress and that all servers reach the same state.
 //!
+//! Some runs also execute decisions of the server's I/O layer: the configuration files ([`folder`]), the [`addresses`]
+//! of peers, the reports of disks that hang ([`hangs`]), and back-pressure ([`probe`]). [`apache`] stands in for
+//! Apache's servers.
+//!
 //! ```text
 //! cargo test --release --test sim                                     2,000 seeds
 //! ZOO_SIM_SEEDS=50000 cargo test --release --test sim seeds           as many as one likes (ZOO_SIM_FROM: from this one on)
@@ -17,6 +21,8 @@
 //! The same seed gives the same run, on every machine. A seed that has failed once is listed in [`kept`].
 #![allow(unreachable_pub, reason = "the modules of a test have no other users than each other")]
 
+mod addresses;
+mod apache;
 mod client;
 mod clock;
 mod cuts;
@@ -24,7 +30,9 @@ mod double;
 mod ensemble;
 mod faults;
 mod files;
+mod folder;
 mod handles;
+mod hangs;
 mod kept;
 mod lease;
 mod ledger;
@@ -32,6 +40,7 @@ mod linear;
 mod model;
 mod network;
 mod plan;
+mod probe;
 mod queue;
 mod random;
 mod run;
@@ -78,7 +87,8 @@ fn seeds() {
         // The runs must reach the situations that they are meant to test, and nearly all responses must be checked.
         let total = &tally.total;
         let met = [total.crashes, total.disk_failures, total.snapshots, total.truncations, total.installs];
-        let mut met = met.into_iter().chain([total.wiped, total.restored, total.reconfigured]);
+        let more = [total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
+        let mut met = met.into_iter().chain(more).chain([total.hangs, total.probes, total.long_ends]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
     }

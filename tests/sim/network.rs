@@ -87,6 +87,8 @@ pub struct Network {
     pub streams: BTreeMap<StreamId, Stream>,
     next_stream: StreamId,
     pub votes: BTreeMap<(usize, usize), VoteSlot>,
+    /// The pairs of servers that have an election connection, the lower index first.
+    pub electors: BTreeSet<(usize, usize)>,
     /// Directions in which nothing passes.
     pub blocked: BTreeSet<(Machine, Machine)>,
 }

@@ -104,6 +104,17 @@ impl Fault {
     ];
 }
 
+/// How the client of [`crate::probe`] behaves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Probe {
+    /// It sends many requests, and reads nothing for longer than its timeout, but pings. Its session must survive.
+    ReadsSlowly,
+    /// It blocks until it has sent all its requests, and only then reads. That must not deadlock.
+    SendsFirst,
+    /// Its session expires, and the message that closes its connection is lost. Its next ping must close it.
+    MissesClose,
+}
+
 /// The formerly standalone server, and the number of its transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct Grown {
@@ -232,6 +243,16 @@ pub struct Plan {
     pub has_strangers: bool,
     /// Overwriting a block needs free space, as on btrfs. A full disk then rejects writes into reserved segments.
     pub copies_on_write: bool,
+    /// Servers save and load real configuration files, and can connect only to the addresses in them.
+    pub has_real_files: bool,
+    /// Writes and syncs sometimes hang, and the servers must report that.
+    pub has_hangs: bool,
+    /// Ephemerals have such long names that a few of them exceed the longest record that Apache's servers accept.
+    pub has_long_names: bool,
+    /// The additional time that every installation of a snapshot takes. If there is any, it exceeds `initLimit`, and
+    /// all servers must join while clients write.
+    pub install_time: u64,
+    pub probe: Option<Probe>,
     pub sabotage: Option<Sabotage>,
     pub trace: bool,
 }
@@ -336,6 +357,11 @@ impl Plan {
             keeps_full: participants > 1 && Random::new(seed ^ 0xf011).one_in(3),
             has_strangers: participants > 1 && Random::new(seed ^ 0x57a6).one_in(8),
             copies_on_write: Random::new(seed ^ 0xb7f5).one_in(3),
+            has_real_files: false,
+            has_hangs: false,
+            has_long_names: false,
+            install_time: 0,
+            probe: None,
             sabotage,
             trace: false,
         };
@@ -344,6 +370,9 @@ impl Plan {
             plan.snapshot_txns_max = random.between(5, 30);
         }
         plan.cut_reconfigurations();
+        if sabotage.is_none() && kept::has_rare_faults(seed) {
+            plan.add_rare_faults();
+        }
         plan
     }
 
@@ -365,6 +394,25 @@ impl Plan {
             (self.grows_from_one, self.founders) = (true, 1);
             self.faults.clear();
         }
+    }
+
+    /// Adds faults that are slow to simulate, each to a few runs. Uses a separate generator, so that the other runs are
+    /// unchanged.
+    fn add_rare_faults(&mut self) {
+        let mut random = Random::new(self.seed ^ 0x2a2e);
+        self.has_real_files = self.cuts_reconfigurations;
+        self.has_hangs = random.one_in(12);
+        self.has_long_names = random.one_in(24);
+        if random.one_in(2) && self.has_long_names {
+            self.ending_step = 1000;
+        }
+        // Frequent changes of the leader could interrupt every installation.
+        let has_long_terms = self.epoch_txns_max == u32::MAX && !self.force_snapshot_sync;
+        let install_time = random.between(2_500_000, 4_000_000);
+        if random.one_in(24) && self.is_ensemble() && has_long_terms {
+            self.install_time = install_time;
+        }
+        self.probe = [Probe::ReadsSlowly, Probe::SendsFirst, Probe::MissesClose].get(random.index(12)).copied();
     }
 
     pub fn servers(&self) -> usize {

@@ -7,6 +7,7 @@ use std::sync::Once;
 use zoo_server::ids::Zxid;
 use zoo_server::replica::message::Standing;
 
+use crate::apache;
 use crate::linear;
 use crate::network::server_id;
 use crate::plan::Plan;
@@ -67,6 +68,7 @@ pub fn run(plan: Plan) -> Outcome {
     }
     world.figures.simulated = world.now;
     world.figures.committed = world.ledger.entries.len() as u64;
+    world.figures.long_ends = world.ledger.long_ends;
     for client in &world.clients {
         world.figures.writes += client.writes_done;
         world.figures.requests += client.requests_done;
@@ -127,7 +129,9 @@ fn phases(world: &mut World) {
     world.heal(&all, &[]);
     must_progress(world, "with all servers", PROGRESS_WRITES, |_| true);
     must_settle(world, &all);
+    must_join(world);
     must_agree(world);
+    world.probe();
     for client in 0..world.clients.len() {
         // Requests still in flight have an unknown outcome.
         let World { clients, history, .. } = &mut *world;
@@ -137,6 +141,7 @@ fn phases(world: &mut World) {
         Ok(judged) => (world.figures.linear, world.figures.undecided) = (judged.calls, judged.undecided),
         Err(violation) => world.check(Err(violation)),
     }
+    world.check(apache::join_leader(world));
 }
 
 /// Whether more servers are needed, for a configuration that was committed meanwhile (seed 823332) or for a proposed
@@ -175,6 +180,17 @@ fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&W
         let done: Vec<u64> =
             world.clients.iter().zip(&goals).map(|(client, goal)| goal.saturating_sub(client.writes_done)).collect();
         world.check(Err(format!("no progress {what}: servers {standings:?}, writes missing {done:?}")));
+    }
+}
+
+/// Checks that all servers join while the clients keep writing, although installing a snapshot takes long.
+fn must_join(world: &mut World) {
+    if world.violation.is_some() || world.plan.install_time == 0 {
+        return;
+    }
+    if !world.run_until(PROGRESS_WITHIN, |world| world.servers.iter().all(Server::is_serving)) {
+        let standings: Vec<_> = world.servers.iter().map(Server::standing).collect();
+        world.check(Err(format!("a server does not join while clients write: {standings:?}")));
     }
 }
 

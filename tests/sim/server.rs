@@ -15,12 +15,14 @@
 //!   jumps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use zoo_server::ids::{Epoch, HistoryId, SessionId, Zxid};
 use zoo_server::pipeline::{self, Pipeline};
 use zoo_server::replica::Replica;
 use zoo_server::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_server::replica::message::{Standing, ToShard};
+use zoo_server::server::options::ConfigStore;
 use zoo_server::session::{Sessions, first_id};
 use zoo_server::storage::StorageError;
 use zoo_server::storage::core::{Command, LogCore, Report};
@@ -35,22 +37,25 @@ use zoo_server::wire::op::OpCode;
 use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
 use zoo_server::zab::History;
 
+use crate::addresses::Addresses;
+use crate::apache::RECORD_LEN_MAX;
 use crate::clock::Clock;
 use crate::ensemble;
 use crate::files::Configurations;
+use crate::folder::Folder;
+use crate::hangs::{self, Hangs};
 use crate::ledger::Logged;
 use crate::network::{End, Life, StreamId, server_id};
 use crate::plan::Sabotage;
+use crate::probe;
 use crate::random::Random;
 use crate::shard::Shard;
-use crate::world::{Due, World};
+use crate::world::{Due, STEPS_AT_ONCE_MAX, World};
 
 /// The replica reserves this much log space for closing sessions. Segments here are far smaller, so the simulator adds
 /// this amount to the space that it reports. A record that does not fit waits in the log core; closing a session could
 /// do no better.
-const SESSION_RESERVE_BYTES: u64 = 4 << 20;
-
-const RECORD_LEN_MAX: usize = 16 << 10;
+pub const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,6 +98,8 @@ pub struct Server {
     pub down_since: u64,
     /// The configurations in its files: the committed one, and a newer proposed one. `None` before the first change.
     pub configurations: Option<Configurations>,
+    /// The real files, if the run has them.
+    pub folder: Option<Folder>,
 }
 
 impl Server {
@@ -116,6 +123,7 @@ impl Server {
             disk_slowness: 1,
             down_since: 0,
             configurations: None,
+            folder: None,
         }
     }
 
@@ -167,10 +175,17 @@ pub struct Process {
     /// The unconfirmed writes of currentEpoch. The next field is the last saved value.
     saving: VecDeque<Option<Epoch>>,
     current: Option<Epoch>,
+    /// Only in runs with real configuration files.
+    pub config_store: Option<Arc<dyn ConfigStore>>,
+    pub addresses: Option<Addresses>,
+    /// Only in runs whose disks hang.
+    hangs: Option<Hangs>,
+    /// The additional time that the next disk operation takes, because it belongs to an installation.
+    install_time: u64,
 }
 
 /// Encodes a record that predates the run.
-fn record(zxid: Zxid, op: OpCode, txn: Txn<'_>) -> Vec<u8> {
+pub fn record(zxid: Zxid, op: OpCode, txn: Txn<'_>) -> Vec<u8> {
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: WallTime(0), op };
     let mut bytes = Vec::new();
     TxnRecord { header, txn, digest: None }.encode(&mut bytes);
@@ -209,6 +224,17 @@ impl World {
             force_sync: true,
             snapshots_retained: 3,
             short_segments: None,
+        }
+    }
+
+    pub fn replica_options(&self, seed: u64) -> Options {
+        Options {
+            shards: self.plan.shards,
+            snapshot_txns_max: self.plan.snapshot_txns_max,
+            snapshot_bytes_max: 0,
+            container_check_interval_ms: 60_000,
+            containers_per_minute_max: 10_000,
+            seed,
         }
     }
 
@@ -274,6 +300,7 @@ impl World {
         let life = own.life;
         own.device.set_copies_on_write(self.plan.copies_on_write);
         let mut disk = own.device.clone();
+        let loaded = self.load_files(server);
         match self.recover(server, &mut disk) {
             Ok((core, replica)) => {
                 let (standing, version) = (replica.standing(), replica.published_version().clone());
@@ -315,6 +342,10 @@ impl World {
                     was_full: false,
                     saving: VecDeque::new(),
                     current: None,
+                    addresses: loaded.as_ref().map(Addresses::new),
+                    config_store: loaded.and_then(|loaded| loaded.config_store),
+                    hangs: self.plan.has_hangs.then(|| Hangs::new(self.plan.seed ^ self.now << 16)),
+                    install_time: 0,
                 };
                 self.servers[server].process = Some(process);
                 self.trace(|| format!("server {server} is up, life {life}"));
@@ -399,14 +430,8 @@ impl World {
         if self.uses_session_keys(server) {
             pipeline.use_session_keys((u128::from(log_id) * 0x1_0000_0001_0001).to_be_bytes());
         }
-        let options = Options {
-            shards: self.plan.shards,
-            snapshot_txns_max: self.plan.snapshot_txns_max,
-            snapshot_bytes_max: 0,
-            container_check_interval_ms: 60_000,
-            containers_per_minute_max: 10_000,
-            seed: self.random.next(),
-        };
+        let seed = self.random.next();
+        let options = self.replica_options(seed);
         if !self.plan.is_ensemble() {
             return Ok((core, Replica::new(options, pipeline, now)));
         }
@@ -464,6 +489,7 @@ impl World {
                 Crash::PowerCut => self.vanish(stream, side),
             }
         }
+        self.network.electors.retain(|(one, other)| *one != server && *other != server);
         for ((from, _), slot) in &mut self.network.votes {
             if *from == server {
                 (slot.waiting, slot.sent) = (None, None);
@@ -544,6 +570,7 @@ impl World {
         let life = self.servers[server].life;
         self.ask_operator(server);
         self.note_history(server);
+        self.watch_disk(server, Hangs::look);
         let Some(process) = self.process(server) else { return };
         if !process.is_replica_due {
             process.is_replica_due = true;
@@ -551,6 +578,16 @@ impl World {
         }
         let period = u64::from((self.plan.tick_ms / 4).clamp(20, 500)) * 1000;
         self.at(period, Due::Tick { server, life });
+    }
+
+    /// Runs a part of the production code that reports slow disks, if this run's disks hang.
+    fn watch_disk(&mut self, server: usize, watch: impl FnOnce(&mut Hangs, Instant) -> hangs::Verdict) {
+        let own = &mut self.servers[server];
+        let Some(hangs) = own.process.as_mut().and_then(|process| process.hangs.as_mut()) else { return };
+        match watch(hangs, own.clock.instant(self.now)) {
+            Ok(is_counted) => self.figures.hangs += u64::from(is_counted),
+            Err(violation) => self.check(Err(format!("server {server}: {violation}"))),
+        }
     }
 
     /// Delivers a tick to the shards.
@@ -650,7 +687,11 @@ impl World {
                     violation => self.check(violation.map(drop)),
                 }
                 self.may_cut_reconfiguration(server);
-                self.work(server, LogWork::Save((committed, last_seen)));
+                let configurations = (committed, last_seen);
+                if let Some(addresses) = self.process(server).and_then(|process| process.addresses.as_mut()) {
+                    addresses.configure(server, &configurations);
+                }
+                self.work(server, LogWork::Save(configurations));
             }
             Action::Notify { to, bytes } => self.notify(server, to, bytes),
             Action::Listen(is_listening) => self.listen(server, is_listening),
@@ -722,6 +763,9 @@ impl World {
                 self.servers[server].log_copy = None;
                 self.release(server);
                 self.ledger.truths[server].installing = Some(zxid);
+                if let Some(process) = &mut self.servers[server].process {
+                    process.install_time = self.plan.install_time;
+                }
                 // The kept seeds depend on the number of draws.
                 self.random.next();
             }
@@ -805,28 +849,54 @@ impl World {
         self.log_steps(server);
     }
 
-    /// Runs the log core until it has to wait for a completion.
+    /// Runs the log core until it has to wait for a completion, or pauses.
     fn log_steps(&mut self, server: usize) {
-        loop {
+        let now = self.servers[server].clock.instant(self.now);
+        for steps in 0.. {
+            if steps > STEPS_AT_ONCE_MAX {
+                return self.check(Err(format!("the log core of server {server} never waits")));
+            }
             if self.is_last_step(server) {
                 return;
             }
             let Some(process) = self.process(server) else { return };
-            let again = process.core.as_mut().expect(CORE).step(&mut process.disk);
+            let core = process.core.as_mut().expect(CORE);
+            // With the time, the core also paces its background work.
+            if process.hangs.is_some() {
+                core.tell_time(now);
+            }
+            let again = core.step(&mut process.disk);
+            if let Some(hangs) = &mut process.hangs {
+                hangs.stepped(core, now);
+            }
+            let rests = core.is_quiet() && core.rest().is_some();
             if !self.log_reports(server) {
                 return;
             }
-            if !again {
+            if !again || rests {
                 break;
             }
         }
-        let life = self.servers[server].life;
-        let slowness = self.servers[server].disk_slowness;
-        let Some(process) = self.process(server) else { return };
-        if !process.is_disk_due {
-            process.is_disk_due = true;
-            let delay = self.random.between(50, 400) * slowness;
+        self.wait_for_disk(server);
+    }
+
+    /// Schedules the next completion, and the end of the log core's pause.
+    fn wait_for_disk(&mut self, server: usize) {
+        let Server { life, disk_slowness, .. } = self.servers[server];
+        let Some(process) = &mut self.servers[server].process else { return };
+        let core = process.core.as_ref().expect(CORE);
+        let (is_busy, rest) = (core.has_io_in_flight(), core.rest());
+        let rest = rest.filter(|_| !is_busy && !std::mem::replace(&mut process.is_log_due, true));
+        if !std::mem::replace(&mut process.is_disk_due, true) {
+            let mut delay = self.random.between(50, 400) * disk_slowness;
+            if is_busy {
+                delay += std::mem::take(&mut process.install_time);
+                delay += process.hangs.as_mut().filter(|_| self.is_faulty).map_or(0, Hangs::choose);
+            }
             self.at(delay, Due::Disk { server, life });
+        }
+        if let Some(rest) = rest {
+            self.at((rest.as_micros() as u64).max(1000), Due::Log { server, life });
         }
     }
 
@@ -844,11 +914,21 @@ impl World {
         if self.is_last_step(server) {
             return;
         }
+        let now = self.servers[server].clock.instant(self.now);
         let Some(process) = self.process(server) else { return };
-        completions.into_iter().for_each(|completion| process.core_mut().complete(completion));
-        if self.log_reports(server) {
-            self.log_steps(server);
+        for mut completion in completions {
+            if let Some(hangs) = &process.hangs {
+                completion.took = hangs.took(now);
+            }
+            process.core_mut().complete(completion);
         }
+        if !self.log_reports(server) {
+            return;
+        }
+        if let Some(Process { hangs: Some(hangs), core: Some(core), .. }) = self.process(server) {
+            hangs.completed(core);
+        }
+        self.log_steps(server);
     }
 
     /// Shows the log core's reports to the checkers and passes them to the replica. False if the log has ended.
@@ -857,7 +937,8 @@ impl World {
             let Some(process) = self.process(server) else { return false };
             let Some(mut report) = process.core_mut().poll_report() else { return true };
             match report {
-                Report::Durable { through, .. } => {
+                Report::Durable { through, took } => {
+                    self.watch_disk(server, |hangs, now| hangs.written(took, through, now));
                     self.ledger.durable(server, through);
                     self.note(13, through.0 as u64);
                 }
@@ -911,6 +992,9 @@ impl World {
                     self.ledger.truths[server].installing = None;
                 }
                 Report::Failed(error) => {
+                    if matches!(error, StorageError::Disk(DiskError::Full { .. })) {
+                        self.check(Err(format!("server {server} exits because its disk is full: {error}")));
+                    }
                     self.disk_failed(server, &error);
                     return false;
                 }
@@ -963,6 +1047,10 @@ impl World {
         }
         self.judge_open(server, shard);
         for said in said {
+            if said.stream == probe::STREAM {
+                self.probe.iter_mut().for_each(|connection| connection.receive(&said));
+                continue;
+            }
             self.judge_answer(server, &said);
             let end = End::Shard { server, life, shard };
             let Some(side) =

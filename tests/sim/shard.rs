@@ -3,7 +3,7 @@
 //! order of operations there or here, change it in both places.
 //!
 //! It omits the parts that do not affect ordering: statistics, four-letter commands, authentication and limits on
-//! client input. It also omits `catch_up`, which processes the replica's messages before a response and only makes
+//! client input (but see [`crate::probe`]). It also omits `catch_up`, which processes the replica's messages before a response and only makes
 //! reads newer. The lease (`lease.rs`) is in [`World::take_frames`](crate::world::World::take_frames).
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +36,15 @@ enum Stage {
     Ending,
 }
 
+/// Whether the message that closes a connection reaches the shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Close {
+    Arrives,
+    WillBeLost,
+    /// One message was lost. The next one arrives.
+    WasLost,
+}
+
 enum Queued {
     Write,
     Read { header: RequestHeader, body: Vec<u8> },
@@ -54,6 +63,7 @@ struct Connection {
     out: Vec<u8>,
     /// The connection is closed without sending anything more.
     is_given_up: bool,
+    close: Close,
     heard: Instant,
     heard_told: Instant,
 }
@@ -151,6 +161,7 @@ impl Shard {
             queue: VecDeque::new(),
             out: Vec::new(),
             is_given_up: false,
+            close: Close::Arrives,
             heard: now,
             heard_told: now,
         };
@@ -175,6 +186,16 @@ impl Shard {
             self.outgoing.items.extend(connection.unheard());
             self.free.push(slot);
         }
+    }
+
+    /// Makes the shard miss the next message that closes this connection.
+    pub fn lose_close(&mut self, stream: StreamId) {
+        let connections = self.connections.values_mut().filter(|connection| connection.stream == stream);
+        connections.for_each(|connection| connection.close = Close::WillBeLost);
+    }
+
+    pub fn has_lost_close(&self, stream: StreamId) -> bool {
+        self.connections.values().any(|connection| connection.stream == stream && connection.close == Close::WasLost)
     }
 
     /// Records that bytes have arrived from a client.
@@ -323,7 +344,10 @@ impl Shard {
             ReplyKind::Refused => self.refused(id),
             // A close that ends a request must happen, or the client would match later responses to that request.
             ReplyKind::Close if self.is_deaf && self.is_idle(id) => {}
-            ReplyKind::Close => self.close_in_order(id),
+            ReplyKind::Close => match self.connection(id).filter(|connection| connection.close == Close::WillBeLost) {
+                Some(connection) => connection.close = Close::WasLost,
+                None => self.close_in_order(id),
+            },
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 let connection = self.connections.get_mut(&id.slot).filter(|connection| connection.id == id);
@@ -451,6 +475,7 @@ impl Shard {
             is_member
                 && matches!(connection.stage, Stage::Open | Stage::Left(_))
                 && connection.session != SessionId::NONE
+                && connection.close != Close::WasLost
         });
         open.map(|connection| (connection.stream, connection.session))
     }

@@ -1,6 +1,6 @@
-//! The state of one run: virtual time, scheduled events, servers and clients. It uses no real time, threads or files,
-//! and no randomness other than the seed's. All iteration is ordered. So the same seed gives the same run, which a hash
-//! over all events verifies.
+//! The state of one run: virtual time, scheduled events, servers and clients. It uses no real time or threads, no
+//! files except those of [`crate::folder`], and no randomness other than the seed's. All iteration is ordered. So the
+//! same seed gives the same run, which a hash over all events verifies.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use crate::ledger::Ledger;
 use crate::linear::Call;
 use crate::network::{End, Life, Machine, Network, Piece, StreamId};
 use crate::plan::{Plan, Wipe};
+use crate::probe;
 use crate::queue::Queue;
 use crate::random::{Random, mix};
 use crate::server::Server;
@@ -205,6 +206,14 @@ pub struct Figures {
     pub sessions_lost: u64,
     /// Configurations that took effect, excluding the first.
     pub reconfigured: u64,
+    /// Starts from real files of which only the proposed configuration names the server.
+    pub joiners_restarted: u64,
+    /// Slow disk operations that servers have reported.
+    pub hangs: u64,
+    /// Probes that ran to their end.
+    pub probes: u64,
+    /// Sessions that ended with more ephemerals than a record can list.
+    pub long_ends: u64,
     /// Requests checked for linearizability. The next field counts the znodes whose check hit the step limit.
     pub linear: u64,
     pub undecided: u64,
@@ -232,6 +241,10 @@ impl Figures {
         self.requests += other.requests;
         self.sessions_lost += other.sessions_lost;
         self.reconfigured += other.reconfigured;
+        self.joiners_restarted += other.joiners_restarted;
+        self.hangs += other.hangs;
+        self.probes += other.probes;
+        self.long_ends += other.long_ends;
         self.linear += other.linear;
         self.undecided += other.undecided;
         self.simulated += other.simulated;
@@ -251,6 +264,7 @@ pub struct World {
     pub network: Network,
     pub clients: Vec<Client>,
     pub doubles: Vec<Double>,
+    pub probe: Option<probe::Connection>,
     pub ledger: Ledger,
     pub history: Vec<Call>,
     pub hash: u64,
@@ -263,7 +277,7 @@ pub struct World {
 }
 
 /// The limit of events at one instant. Exceeding it means that some timer is always due, so time would never advance.
-const STEPS_AT_ONCE_MAX: u32 = 1_000_000;
+pub const STEPS_AT_ONCE_MAX: u32 = 1_000_000;
 
 impl World {
     pub fn new(plan: Plan) -> Self {
@@ -287,6 +301,7 @@ impl World {
             network: Network::default(),
             clients,
             doubles: (0..plan.doubles).map(|number| Double::new(plan.seed ^ (0xd0b1 + number as u64))).collect(),
+            probe: None,
             ledger,
             history: Vec::new(),
             hash: plan.seed,
@@ -612,6 +627,7 @@ impl World {
             is_alone: !self.plan.is_ensemble(),
             reconfigures: self.plan.reconfigures.then_some(self.servers.len() as u64),
             replaces_members: self.plan.cuts_reconfigurations,
+            has_long_names: self.plan.has_long_names,
             trace: self.plan.trace,
         };
         act(&mut self.clients[client], &mut sight)

@@ -1,0 +1,49 @@
+//! A server can connect only to servers whose addresses it knows. The production [`PeerView`] holds these, in runs with
+//! real configuration files ([`crate::folder`]). Any other server gets votes only over a connection that already
+//! exists.
+
+use std::sync::Arc;
+
+use zoo_server::ids::ServerId;
+use zoo_server::quorum::Membership;
+use zoo_server::server::PeerView;
+use zoo_server::server::options::EnsembleOptions;
+
+use crate::files::Configurations;
+use crate::network::server_id;
+use crate::world::World;
+
+pub struct Addresses {
+    view: PeerView,
+    /// The configurations that the replica uses.
+    used: Configurations,
+}
+
+impl Addresses {
+    pub fn new(options: &EnsembleOptions) -> Self {
+        let used = (options.replica.membership.clone(), options.replica.last_seen.clone());
+        Self { view: PeerView::new(&options.peers), used }
+    }
+
+    pub fn configure(&mut self, server: usize, (committed, last_seen): &Configurations) {
+        self.view.configure(server_id(server), committed.clone(), last_seen.clone());
+        self.used = (committed.clone(), last_seen.clone());
+    }
+
+    fn is_voter(&self, id: ServerId) -> bool {
+        let (committed, last_seen) = &self.used;
+        last_seen.iter().chain([committed]).any(|membership: &Arc<Membership>| membership.is_participant(id))
+    }
+}
+
+impl World {
+    /// Whether a server can open a connection to another. Checks that it knows the address of every voter.
+    pub fn knows_address(&mut self, server: usize, other: ServerId) -> bool {
+        let Some(addresses) = self.process(server).and_then(|process| process.addresses.as_ref()) else { return true };
+        let is_known = addresses.view.member(other).is_some();
+        if !is_known && addresses.is_voter(other) {
+            self.check(Err(format!("server {server} must reach the voter {other:?}, and has no address for it")));
+        }
+        is_known
+    }
+}

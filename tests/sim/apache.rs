@@ -1,0 +1,196 @@
+//! What Apache's servers do differently: they refuse long records, and their leaders send other configurations.
+//!
+//! Our leader chooses an epoch beyond its configuration's version, and never sends an uncommitted configuration with
+//! NEWLEADER. Apache's leader does neither. So each run also lets a real replica and log core join a scripted Apache
+//! leader, whose data may have been wiped without its configuration files. The member must activate NEWLEADER's
+//! configuration, unless the leader has only proposed it in this term.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use zoo_server::ids::{Epoch, ServerId, Zxid};
+use zoo_server::pipeline::{self, CONFIG_PATH, Pipeline};
+use zoo_server::quorum::Membership;
+use zoo_server::replica::event::{Action, DialId, Event, Options};
+use zoo_server::replica::message::Standing;
+use zoo_server::replica::{EnsembleOptions, Replica};
+use zoo_server::session::{Sessions, first_id};
+use zoo_server::storage::core::{LogCore, Report};
+use zoo_server::storage::disk::Disk;
+use zoo_server::storage::recovery;
+use zoo_server::storage::sim_disk::SimDisk;
+use zoo_server::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
+use zoo_server::wire::op::OpCode;
+use zoo_server::wire::quorum::{PROTOCOL_VERSION, PacketType, QuorumPacket};
+use zoo_server::wire::txn::Txn;
+use zoo_server::zab::History;
+
+use crate::clock::Clock;
+use crate::cuts::old_version;
+use crate::ensemble;
+use crate::files::Configurations;
+use crate::network::server_id;
+use crate::random::Random;
+use crate::server::{SESSION_RESERVE_BYTES, record};
+use crate::world::World;
+
+/// The simulated servers' `jute.maxbuffer`. It is 1 MiB by default.
+const JUTE_MAXBUFFER: usize = 8 << 10;
+
+/// The longest record that Apache's decoder accepts: `jute.maxbuffer` plus its extra size, which is the same again.
+pub const RECORD_LEN_MAX: usize = 2 * JUTE_MAXBUFFER;
+
+const LEADER: ServerId = ServerId(1);
+/// The index of the real member.
+const MEMBER: usize = 2;
+
+/// Checks that an Apache follower would accept this record. Otherwise it would ask for the record again forever.
+pub fn check_record(server: usize, zxid: Zxid, bytes: &[u8]) -> Result<(), String> {
+    match bytes.len() {
+        ..=RECORD_LEN_MAX => Ok(()),
+        len => Err(format!("server {server} logs {zxid} of {len} bytes, and Apache accepts {RECORD_LEN_MAX}")),
+    }
+}
+
+fn membership(servers: i64, version: Zxid) -> Arc<Membership> {
+    let lines: String = (1..=servers).map(|id| format!("server.{id}=h{id}:2888:3888:participant\n")).collect();
+    Arc::new(Membership::parse_text(&format!("{lines}version={:x}", version.0)).expect("a membership of this form"))
+}
+
+/// A real member with an empty disk. Its time stands still.
+struct Member {
+    replica: Replica,
+    core: LogCore,
+    disk: SimDisk,
+    saved: Configurations,
+    dial: Option<DialId>,
+}
+
+impl Member {
+    fn new(world: &World, saved: Configurations) -> Self {
+        let (plan, now) = (&world.plan, Clock::default().now(0));
+        let mut disk = SimDisk::new(plan.seed);
+        let how = recovery::Options { is_member: true, ..world.recovery_options() };
+        let empty = recovery::recover(&mut disk, &how, &mut |_| {}).expect("an empty disk");
+        let core = LogCore::open(&mut disk, world.storage_options(), &empty.log, 1).expect("a sound disk");
+        let sessions = Sessions::new(plan.tick_ms, first_id(server_id(MEMBER), now.wall));
+        let rules = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+        let pipeline = Pipeline::new(rules, empty.tree, sessions, Zxid::ZERO);
+        let options = Options { shards: 1, ..world.replica_options(plan.seed) };
+        let (membership, last_seen) = saved.clone();
+        let ensemble = EnsembleOptions { membership, last_seen, ..ensemble::options(plan, MEMBER) };
+        let history = History::recovered(ensemble.history, Zxid::ZERO, empty.history);
+        let replica = Replica::join(options, ensemble, pipeline, empty.epochs, history, now);
+        Self { replica, core, disk, saved, dial: None }
+    }
+
+    /// Handles an event, and all work that follows from it.
+    fn handle(&mut self, event: Event) {
+        let now = Clock::default().now(0);
+        let mut events = VecDeque::from([event]);
+        while let Some(event) = events.pop_front() {
+            self.replica.handle(now, event);
+            self.replica.settle(now);
+            while let Some(action) = self.replica.poll_action() {
+                match action {
+                    Action::Log(command) => self.core.handle(command),
+                    Action::Configure { committed, last_seen } => {
+                        self.saved = (committed, last_seen);
+                        events.push_back(Event::Configured);
+                    }
+                    Action::Dial(dial, _) => {
+                        self.dial = Some(dial);
+                        events.push_back(Event::LeaderConnected(dial));
+                    }
+                    _ => {}
+                }
+            }
+            self.run_log();
+            while let Some(mut report) = self.core.poll_report() {
+                if let Report::Room { admit_through, .. } = &mut report {
+                    *admit_through += SESSION_RESERVE_BYTES;
+                }
+                events.push_back(Event::Log(report));
+            }
+        }
+    }
+
+    fn run_log(&mut self) {
+        let mut done = Vec::new();
+        loop {
+            while self.core.step(&mut self.disk) {}
+            self.disk.wait(true, &mut done).expect("a sound disk");
+            if done.is_empty() {
+                return;
+            }
+            done.drain(..).for_each(|completion| self.core.complete(completion));
+        }
+    }
+
+    /// Tells the member that the two other voters have elected the leader.
+    fn hear_votes(&mut self, committed: &Membership) {
+        for (from, state) in [(LEADER, ServerState::Leading), (ServerId(2), ServerState::Following)] {
+            let vote = Notification {
+                state,
+                leader: LEADER,
+                zxid: Zxid::ZERO,
+                election_epoch: 1,
+                peer_epoch: 0,
+                version: NOTIFICATION_VERSION,
+                config: Some(committed.to_text()),
+            };
+            let mut bytes = Vec::new();
+            vote.encode(&mut bytes);
+            self.handle(Event::Notification { from, bytes });
+        }
+    }
+
+    fn hear_leader(&mut self, packet: &QuorumPacket) {
+        let Some(dial) = self.dial else { return };
+        let mut bytes = Vec::new();
+        packet.encode(&mut bytes);
+        self.handle(Event::LeaderBytes(dial, bytes));
+    }
+}
+
+/// Lets a member join an Apache leader that has proposed a fourth voter, in this term or in another one.
+pub fn join_leader(world: &World) -> Result<(), String> {
+    let mut random = Random::new(world.plan.seed ^ 0xa9ac4e);
+    let old = membership(3, old_version(&mut random));
+    let start = Zxid::new(Epoch(1 + random.below(8) as u32), 0);
+    let is_of_this_term = start.0 > old.version && random.one_in(2);
+    let version = match Zxid(old.version + 1 + random.below(9) as i64) {
+        _ if is_of_this_term => Zxid(start.0 + 1),
+        // Such a version would name a transaction that this term has yet to propose.
+        version if version.epoch() == start.epoch() => Zxid::new(Epoch(start.epoch().0 + 1), 1),
+        version => version,
+    };
+    let new = membership(4, version);
+    let text = new.to_text().into_bytes();
+    let known = (!is_of_this_term && random.one_in(2)).then(|| new.clone());
+    let mut member = Member::new(world, (old.clone(), known));
+    member.handle(Event::Tick);
+    member.hear_votes(&old);
+    let protocol = PROTOCOL_VERSION.to_be_bytes().to_vec();
+    member.hear_leader(&QuorumPacket::with_data(PacketType::LEADERINFO, start, protocol.into()));
+    member.hear_leader(&QuorumPacket::new(PacketType::DIFF, Zxid::ZERO));
+    if is_of_this_term {
+        let txn = Txn::SetData { path: CONFIG_PATH.into(), data: Some(&text), version: -1 };
+        let proposal = record(version, OpCode::RECONFIG, txn);
+        member.hear_leader(&QuorumPacket::with_data(PacketType::PROPOSAL, version, proposal.into()));
+    }
+    member.hear_leader(&QuorumPacket::with_data(PacketType::NEWLEADER, start, text.into()));
+    member.hear_leader(&QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
+    let expected = if is_of_this_term { (old, Some(new)) } else { (new, None) };
+    let (standing, epoch) = (member.replica.standing(), start.epoch().0);
+    if standing == Standing::Following && member.saved == expected {
+        return Ok(());
+    }
+    let versions = |(committed, next): &Configurations| (committed.version, next.as_ref().map(|next| next.version));
+    Err(format!(
+        "a member is {standing:?} under an Apache leader of epoch {epoch}, and has saved the configurations {:x?} \
+         instead of {:x?}",
+        versions(&member.saved),
+        versions(&expected)
+    ))
+}

@@ -1,0 +1,124 @@
+//! Disks that hang in a write or in a sync, and the production code that reports them (`zoo_server::server::disk_watch`).
+//! The calls mirror `src/server/log_thread.rs` and `src/server/replica_shell`. The checks:
+//!
+//! - a slow write of the log is counted when it ends at the latest, whichever of its phases was slow;
+//! - it is counted at the first tick after the threshold, even if it still hangs;
+//! - nothing is counted while the disk is fast.
+//!
+//! Operations that overlap may count once. So the checks look at stalls: periods in which the disk is never idle.
+
+use std::time::Duration;
+
+use zoo_server::ids::Zxid;
+use zoo_server::server::disk_watch::{DiskWatch, HangWatch, SlowOperations};
+use zoo_server::storage::core::LogCore;
+use zoo_server::storage::disk::Took;
+use zoo_server::time::Instant;
+
+use crate::random::Random;
+
+/// `fsync.warningthresholdms`. It is half a tick, as with the defaults.
+const THRESHOLD: Duration = Duration::from_millis(100);
+
+/// The server compares whole milliseconds.
+const ROUNDING: Duration = Duration::from_millis(1);
+
+struct Stall {
+    since: Instant,
+    is_counted: bool,
+}
+
+/// A write of the log that is in flight.
+struct Append {
+    since: Instant,
+    /// Which phase takes the time.
+    is_slow_in_write: bool,
+}
+
+/// The state of one process.
+pub struct Hangs {
+    disk: DiskWatch,
+    hanging: HangWatch,
+    ended: SlowOperations,
+    stall: Option<Stall>,
+    append: Option<Append>,
+    /// A separate generator, so that the other random draws are unchanged.
+    random: Random,
+}
+
+/// `Ok(true)` if the server has counted a slow operation.
+pub type Verdict = Result<bool, String>;
+
+impl Hangs {
+    pub fn new(seed: u64) -> Self {
+        Self {
+            disk: DiskWatch::default(),
+            hanging: HangWatch::new(THRESHOLD),
+            ended: SlowOperations::new(THRESHOLD),
+            stall: None,
+            append: None,
+            random: Random::new(seed),
+        }
+    }
+
+    /// For how many microseconds the next operation hangs. Half of the hangs are so short that a tick may miss them.
+    pub fn choose(&mut self) -> u64 {
+        match self.random.below(600) {
+            0 => self.random.between(90_000, 150_000),
+            1 => self.random.between(150_000, 3_000_000),
+            _ => 0,
+        }
+    }
+
+    /// Called after each step of the log core.
+    pub fn stepped(&mut self, core: &LogCore, now: Instant) {
+        self.disk.works_since(core.working_since());
+        let stall = self.stall.take().unwrap_or(Stall { since: now, is_counted: false });
+        self.stall = core.has_io_in_flight().then_some(stall);
+        if core.is_appending() && self.append.is_none() {
+            self.append = Some(Append { since: now, is_slow_in_write: self.random.one_in(2) });
+        }
+    }
+
+    /// What the disk reports about the write in flight, if that completes now.
+    pub fn took(&self, now: Instant) -> Took {
+        let Some(append) = &self.append else { return Took::default() };
+        let (slow, fast) = (Some(now.since(append.since)), Some(Duration::ZERO));
+        if append.is_slow_in_write { Took { write: slow, sync: fast } } else { Took { write: fast, sync: slow } }
+    }
+
+    /// Called when the log core has taken its completions and reported them.
+    pub fn completed(&mut self, core: &LogCore) {
+        self.append.take_if(|_| !core.is_appending());
+    }
+
+    /// Called when a write is durable.
+    pub fn written(&mut self, took: Took, through: Zxid, now: Instant) -> Verdict {
+        let is_counted = self.ended.written(took, through, || now).is_some_and(|span| self.hanging.note_slow(span));
+        self.judge(is_counted, now, "has ended")
+    }
+
+    /// Called at each tick of the replica.
+    pub fn look(&mut self, now: Instant) -> Verdict {
+        let is_counted = self.hanging.look(&self.disk, now);
+        self.judge(is_counted, now, "still hangs")
+    }
+
+    fn judge(&mut self, is_counted: bool, now: Instant, state: &str) -> Verdict {
+        let Some(stall) = self.stall.as_mut().filter(|stall| now.since(stall.since) > THRESHOLD) else {
+            return if is_counted {
+                Err("a slow disk is reported, and the disk is fast".to_owned())
+            } else {
+                Ok(false)
+            };
+        };
+        stall.is_counted |= is_counted;
+        match &self.append {
+            Some(append) if !stall.is_counted && now.since(append.since) > THRESHOLD + ROUNDING => {
+                let phase = if append.is_slow_in_write { "write" } else { "sync" };
+                Err(format!("a {phase} of the log {state} after {:?}, and is not reported", now.since(append.since)))
+            }
+            _ => Ok(is_counted),
+        }
+    }
+}

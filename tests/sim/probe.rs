@@ -1,0 +1,281 @@
+//! A client that misbehaves on a healthy ensemble, after the other clients have retired. There are no faults then, so
+//! the checks can be strict. See [`Probe`] for the behaviors.
+//!
+//! The client runs on its server's machine, so its connection has socket buffers but no delay. The production
+//! [`BackPressure`] decides when the shard reads from the socket, in the order of `src/server/shard/serve.rs`. Unlike
+//! the real shard, this one gets no heartbeat from a socket that accepts more responses: a real socket may accept them
+//! only after a long time.
+
+use std::collections::VecDeque;
+
+use zoo_server::ids::{SessionId, Zxid};
+use zoo_server::server::back_pressure::BackPressure;
+use zoo_server::wire::connect::ConnectRequest;
+use zoo_server::wire::header::{ReplyHeader, RequestHeader, Xid};
+use zoo_server::wire::jute::Reader;
+use zoo_server::wire::op::OpCode;
+use zoo_server::wire::request::PathWatchRequest;
+
+use crate::network::{Life, StreamId};
+use crate::plan::Probe;
+use crate::random::Random;
+use crate::shard::{Said, Shard};
+use crate::world::World;
+
+/// The probe's connection. The network never uses this id.
+pub const STREAM: StreamId = StreamId::MAX;
+
+/// Each byte counts as this many, so that a few small frames reach the limits of the real server.
+const SCALE: usize = 8 << 10;
+
+/// The capacity of the socket buffers for requests. A blocking client waits while more is unread.
+const SOCKET_BYTES: usize = 2 << 20;
+
+/// The most requests that fit into the 8 MiB that the server reads ahead.
+const READ_AHEAD_REQUESTS: u64 = 55;
+
+/// The time between two turns of the client and of its connection's task.
+const TURN: u64 = 50_000;
+
+/// A session timeout that outlasts the worst delays of a healthy network, and the shortest timeout.
+const TIMEOUT: u64 = 2_000_000;
+const TIMEOUT_SHORT: u64 = 400_000;
+
+/// How long a healthy server may take for anything.
+const PATIENCE: u64 = 1_500_000;
+
+/// The state of the probe's connection, on both sides.
+pub struct Connection {
+    server: usize,
+    life: Life,
+    shard: usize,
+    session: SessionId,
+    is_closed: bool,
+    /// Requests in the socket, and their size when the shard last looked.
+    unread: VecDeque<Vec<u8>>,
+    unread_before: usize,
+    read_ahead: VecDeque<Vec<u8>>,
+    /// Responses that the client has not read.
+    unsent: VecDeque<Vec<u8>>,
+    /// The xids of the requests whose responses the client has not read.
+    pending: VecDeque<Xid>,
+}
+
+fn scaled_len(frames: &VecDeque<Vec<u8>>) -> usize {
+    frames.iter().map(|frame| frame.len() * SCALE).sum()
+}
+
+impl Connection {
+    /// Takes the shard's output.
+    pub fn receive(&mut self, said: &Said) {
+        self.is_closed |= said.is_last;
+        if said.is_greeting {
+            self.session = said.session;
+            return;
+        }
+        let mut reader = Reader::new(&said.bytes);
+        while let Ok(Some(frame)) = reader.buffer() {
+            self.unsent.push_back(frame.to_vec());
+        }
+    }
+
+    fn back_pressure(&self) -> BackPressure {
+        BackPressure { unsent: scaled_len(&self.unsent), read_ahead: scaled_len(&self.read_ahead) }
+    }
+
+    fn request(&mut self, xid: Xid, op: OpCode) {
+        let mut frame = Vec::new();
+        RequestHeader { xid, op }.encode(&mut frame);
+        if op == OpCode::EXISTS {
+            PathWatchRequest { path: "/".into(), watch: false }.encode(&mut frame);
+        }
+        self.pending.push_back(xid);
+        self.unread.push_back(frame);
+    }
+
+    fn request_many(&mut self, count: u64) {
+        (1..=count).for_each(|xid| self.request(Xid(xid as i32), OpCode::EXISTS));
+    }
+
+    fn ping(&mut self) {
+        self.request(Xid::PING, OpCode::PING);
+    }
+
+    /// Reads all prepared responses, and checks their order.
+    fn read(&mut self) -> Result<(), String> {
+        for frame in std::mem::take(&mut self.unsent) {
+            let header = ReplyHeader::decode(&mut Reader::new(&frame)).map_err(|error| error.to_string())?;
+            if self.pending.pop_front() != Some(header.xid) {
+                return Err(format!("an answer to {} came out of turn", header.xid.0));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Why a probe has ended early.
+enum Stop {
+    /// The server has closed the connection, which any change of its role does.
+    Closed,
+    Violation(String),
+}
+
+impl World {
+    /// Runs the plan's probe, if it has one.
+    pub fn probe(&mut self) {
+        let Some(probe) = self.plan.probe.filter(|_| self.violation.is_none()) else { return };
+        let mut random = Random::new(self.plan.seed ^ 0x9206e);
+        let (server, shard) = (random.index(self.servers.len()), random.index(self.plan.shards));
+        self.trace(|| format!("probe: {probe:?} on server {server}"));
+        let timeout = if probe == Probe::MissesClose { TIMEOUT_SHORT } else { TIMEOUT };
+        let outcome = self.probe_connects(server, shard, timeout).and_then(|()| match probe {
+            Probe::ReadsSlowly => self.read_slowly(random.between(3, 2 * READ_AHEAD_REQUESTS)),
+            Probe::SendsFirst => self.send_first(random.between(3, READ_AHEAD_REQUESTS)),
+            Probe::MissesClose => self.miss_close(),
+        });
+        let session = self.probe.take().map_or(SessionId::NONE, |connection| connection.session);
+        let has_expired = self.ledger.model.has_been(session) && self.ledger.model.is_over(session);
+        let verdict = match outcome {
+            Ok(()) => {
+                self.figures.probes += 1;
+                Ok(())
+            }
+            Err(Stop::Closed) if probe != Probe::MissesClose && has_expired => {
+                Err("its session expired although it pinged on time".to_owned())
+            }
+            Err(Stop::Closed) => Ok(()),
+            Err(Stop::Violation(violation)) => Err(violation),
+        };
+        self.check(verdict.map_err(|violation| format!("a client that {probe:?} on server {server}: {violation}")));
+    }
+
+    fn read_slowly(&mut self, requests: u64) -> Result<(), Stop> {
+        self.connection().request_many(requests);
+        // Longer than the timeout plus the tick by which an expiry may be late.
+        for _ in 0..4 {
+            self.probe_waits(TIMEOUT / 3, |_| false)?;
+            self.connection().ping();
+        }
+        self.read_all()
+    }
+
+    fn send_first(&mut self, requests: u64) -> Result<(), Stop> {
+        self.connection().request_many(requests);
+        if !self.probe_waits(PATIENCE, |world| scaled_len(&world.connection().unread) <= SOCKET_BYTES)? {
+            return Err(Stop::Violation(format!("deadlock: the server does not read its {requests} requests")));
+        }
+        self.read_all()
+    }
+
+    fn miss_close(&mut self) -> Result<(), Stop> {
+        self.probe_shard()?.lose_close(STREAM);
+        let is_lost = |world: &mut Self| world.probe_shard().is_ok_and(|shard| shard.has_lost_close(STREAM));
+        if !self.probe_waits(TIMEOUT_SHORT + 2 * PATIENCE, is_lost)? {
+            return Err(Stop::Violation("its session does not expire".to_owned()));
+        }
+        self.connection().ping();
+        match self.probe_waits(PATIENCE, |_| false) {
+            Err(_) => Ok(()),
+            Ok(_) => Err(Stop::Violation("its session is over, and its ping leaves the connection open".to_owned())),
+        }
+    }
+
+    /// Reads until every request is answered.
+    fn read_all(&mut self) -> Result<(), Stop> {
+        let mut idle = 0;
+        while !self.connection().pending.is_empty() {
+            // A client that reads gets its responses without delay.
+            if self.connection().unsent.is_empty() {
+                idle += TURN;
+                self.connection().ping();
+                self.probe_waits(TURN, |_| false)?;
+            }
+            if idle > PATIENCE {
+                return Err(Stop::Violation("its requests are not answered although it reads".to_owned()));
+            }
+            self.connection().read().map_err(Stop::Violation)?;
+            self.serve_probe()?;
+        }
+        Ok(())
+    }
+
+    fn probe_connects(&mut self, server: usize, shard: usize, timeout: u64) -> Result<(), Stop> {
+        let mut handshake = Vec::new();
+        let request = ConnectRequest {
+            protocol_version: 0,
+            last_zxid_seen: Zxid::ZERO,
+            timeout_ms: (timeout / 1000) as i32,
+            session: SessionId::NONE,
+            password: &[0; 16],
+            read_only: Some(false),
+        };
+        request.encode(&mut handshake);
+        self.probe = Some(Connection {
+            server,
+            life: self.servers[server].life,
+            shard,
+            session: SessionId::NONE,
+            is_closed: false,
+            unread: VecDeque::from([handshake]),
+            unread_before: 0,
+            read_ahead: VecDeque::new(),
+            unsent: VecDeque::new(),
+            pending: VecDeque::new(),
+        });
+        let now = self.servers[server].clock.instant(self.now);
+        self.probe_shard()?.accept(STREAM, now);
+        let is_open = self.probe_waits(PATIENCE, |world| world.connection().session != SessionId::NONE)?;
+        if is_open { Ok(()) } else { Err(Stop::Closed) }
+    }
+
+    fn connection(&mut self) -> &mut Connection {
+        self.probe.as_mut().expect("the probe has connected")
+    }
+
+    /// The shard of the connection, while that is open.
+    fn probe_shard(&mut self) -> Result<&mut Shard, Stop> {
+        let Connection { server, life, shard, is_closed, .. } = *self.connection();
+        let is_open = !is_closed && self.servers[server].life == life && self.violation.is_none();
+        self.process(server).filter(|_| is_open).map(|process| &mut process.shards[shard]).ok_or(Stop::Closed)
+    }
+
+    /// Serves the connection until the condition holds or `bound` has passed. Returns whether the condition holds.
+    fn probe_waits(&mut self, bound: u64, is_so: impl Fn(&mut Self) -> bool) -> Result<bool, Stop> {
+        let end = self.now + bound;
+        loop {
+            self.serve_probe()?;
+            if is_so(self) || self.now >= end {
+                return Ok(is_so(self));
+            }
+            self.run_until(TURN.min(end - self.now), |_| false);
+        }
+    }
+
+    /// Lets the shard read and execute requests as far as back-pressure and the lease allow, and look at the socket.
+    fn serve_probe(&mut self) -> Result<(), Stop> {
+        let Connection { server, shard, .. } = *self.connection();
+        let now = self.servers[server].clock.instant(self.now);
+        while !self.probe_shard()?.held.iter().any(|(stream, _)| *stream == STREAM) {
+            let connection = self.connection();
+            let pressure = connection.back_pressure();
+            if let Some(frame) = connection.read_ahead.pop_front_if(|_| !pressure.pauses_requests()) {
+                self.probe_shard()?.held.push_back((STREAM, frame));
+                self.take_frames(server, shard);
+                self.end_shard_turn(server, shard);
+            } else if let Some(frame) =
+                connection.unread.pop_front_if(|_| !pressure.pauses_requests() || pressure.reads_ahead())
+            {
+                connection.read_ahead.push_back(frame);
+                self.probe_shard()?.heard(STREAM, now);
+            } else {
+                break;
+            }
+        }
+        let connection = self.connection();
+        let (pressure, unread) = (connection.back_pressure(), scaled_len(&connection.unread));
+        if pressure.has_unread_heartbeat(|| std::mem::replace(&mut connection.unread_before, unread) != unread) {
+            self.probe_shard()?.heard(STREAM, now);
+        }
+        Ok(())
+    }
+}
