@@ -78,6 +78,27 @@ impl World {
         self.trace(|| format!("fault: {crash:?} in the reconfiguration of {server}, of all: {strikes_all}"));
     }
 
+    /// Called when a server has saved its configurations. If the proposed one promotes an observer, may stop all
+    /// machines within their next steps, until a quorum is healed.
+    pub fn may_stop_at_promotion(&mut self, server: usize) {
+        if !self.plan.stops_at_promotion || !self.is_faulty {
+            return;
+        }
+        let (committed, Some(next)) = self.files(server) else { return };
+        let is_promoted =
+            |id| committed.members.contains_key(&id) && !committed.is_participant(id) && next.is_participant(id);
+        let has_saved = |other: &usize| self.files(*other).1.is_some_and(|own| own.version == next.version);
+        // No quorum can then ignore the proposal.
+        let is_binding = Ledger::is_quorum(&committed, (0..self.servers.len()).filter(has_saved));
+        if is_binding && (0..self.servers.len()).map(server_id).any(is_promoted) {
+            self.trace(|| format!("fault: all machines stop in the promotion that {server} has saved"));
+            for own in &mut self.servers {
+                own.is_kept_down = true;
+                own.crash_after.get_or_insert((self.cuts.below(4) as u32, Crash::PowerCut));
+            }
+        }
+    }
+
     /// Chooses the servers that must make progress without the others. The set is minimal, but has a quorum of the
     /// committed configuration and of every configuration in its servers' files.
     pub fn sufficient_servers(&self) -> Vec<usize> {
@@ -85,7 +106,10 @@ impl World {
         let mut servers: Vec<usize> = (0..self.servers.len()).collect();
         let mut candidates = servers.clone();
         while !candidates.is_empty() {
-            let candidate = candidates.remove(random.index(candidates.len()));
+            let is_voter = |server: &usize| self.ledger.configuration().is_participant(server_id(*server));
+            // Drop voters first, so that the quorum needs the observer.
+            let voter = candidates.iter().position(is_voter).filter(|_| self.plan.stops_at_promotion);
+            let candidate = candidates.remove(voter.unwrap_or_else(|| random.index(candidates.len())));
             let others: Vec<usize> = servers.iter().copied().filter(|server| *server != candidate).collect();
             let healthy: Vec<usize> = others.iter().copied().filter(|server| self.has_history(*server)).collect();
             if self.is_enough(&others) && self.is_enough(&healthy) {

@@ -60,6 +60,7 @@ impl World {
         self.save_files(server, &held, last_seen.as_deref());
         self.servers[server].configurations = Some((held, last_seen));
         self.tell_replica(server, Event::Configured);
+        self.may_stop_at_promotion(server);
         true
     }
 

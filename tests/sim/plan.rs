@@ -245,6 +245,8 @@ pub struct Plan {
     pub copies_on_write: bool,
     /// Servers save and load real configuration files, and can connect only to the addresses in them.
     pub has_real_files: bool,
+    /// All machines lose their power while an observer is being promoted. The healed quorum includes the observer.
+    pub stops_at_promotion: bool,
     /// Writes and syncs sometimes hang, and the servers must report that.
     pub has_hangs: bool,
     /// Ephemerals have such long names that a few of them exceed the longest record that Apache's servers accept.
@@ -358,6 +360,7 @@ impl Plan {
             has_strangers: participants > 1 && Random::new(seed ^ 0x57a6).one_in(8),
             copies_on_write: Random::new(seed ^ 0xb7f5).one_in(3),
             has_real_files: false,
+            stops_at_promotion: false,
             has_hangs: false,
             has_long_names: false,
             install_time: 0,
@@ -413,6 +416,7 @@ impl Plan {
             self.install_time = install_time;
         }
         self.probe = [Probe::ReadsSlowly, Probe::SendsFirst, Probe::MissesClose].get(random.index(12)).copied();
+        self.stops_at_promotion = self.cuts_reconfigurations && !self.grows_from_one && random.one_in(2);
     }
 
     pub fn servers(&self) -> usize {
