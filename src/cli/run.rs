@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::args::RunArgs;
-use super::configure::{load, log_notices, server_options};
+use super::configure::{has_ipv6, load, log_notices, server_options};
 use super::failure::Failure;
 use super::logging::{self, complain, say};
-use super::summary::{banner, check_text, folders, json_banner};
+use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::{EXIT_CONFIG, EXIT_FAILED, advice, takeover};
 use crate::admin::version::VERSION;
 use crate::config::{self, Config};
+use crate::http::HttpServer;
 use crate::rt::limits;
 use crate::rt::signal::{self, Signal};
+use crate::server::audit::AuditLog;
 use crate::server::node::Server;
 
 /// Runs the server until it is stopped or fails.
@@ -22,7 +24,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     end_with_any_panic();
     match start(args) {
         Ok(None) => ExitCode::SUCCESS,
-        Ok(Some((server, banner))) => serve(server, &banner),
+        Ok(Some(Started { server, http: _http, audit: _audit, banner })) => serve(server, &banner),
         Err(failure) => {
             failure.complain();
             ExitCode::from(failure.code)
@@ -46,8 +48,16 @@ fn end_with_any_panic() {
     }));
 }
 
-/// Returns the running server and its banner, or `None` with `--check`.
-fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
+/// A running server, its HTTP interfaces and its startup message.
+struct Started {
+    server: Server,
+    http: Option<HttpServer>,
+    audit: Option<AuditLog>,
+    banner: String,
+}
+
+/// Starts the server. Returns `None` with `--check`.
+fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
     let config = load(&source, &args.settings)?;
     log_notices(&config);
@@ -56,8 +66,11 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
         say(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
+    let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
     check_address_space(limits::address_space().map_or(u64::MAX, |limit| limit.soft))?;
     warn_of_exposed_ports(&config);
+    // Health checks need an answer while an import or the recovery runs.
+    let http = HttpServer::start(config.http_options(has_ipv6())).map_err(|error| advice::http_failed(&error))?;
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
     takeover::finish_setting_aside(&config)?;
@@ -73,19 +86,34 @@ fn start(args: &RunArgs) -> Result<Option<(Server, String)>, Failure> {
     if let Some(ensemble) = &mut options.ensemble {
         ensemble.replica.is_new = is_marked && !has_lost_log;
     }
+    options.audit = audit.as_ref().map(AuditLog::queue);
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
+    audit.iter().for_each(AuditLog::record_start);
     config::expect_log(&storage.data_dir, &storage.data_log_dir);
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(
         target: "server",
         %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION, "server started"
     );
+    if let Some(http) = &http {
+        http.attach(server.inspector());
+    }
+    let urls = http.as_ref().map(http_urls).unwrap_or_default();
     let banner = if logging::is_json() {
-        json_banner(&config, address, secure)
+        json_banner(&config, address, secure, &urls)
     } else {
-        banner(&config, address, secure, server.is_direct())
+        banner(&config, address, secure, server.is_direct(), &urls)
     };
-    Ok(Some((server, banner)))
+    Ok(Some(Started { server, http, audit, banner }))
+}
+
+fn open_audit_log(config: &config::AuditConfig) -> Result<AuditLog, Failure> {
+    AuditLog::open(&config.options(logging::is_json())).map_err(|error| {
+        let problem = format!("cannot open the audit log {}: {error}", config.destination);
+        let advice =
+            "set log.dir or auditlog.file to a place that the server may write, or set zoo.audit.output=stdout";
+        Failure::new(EXIT_FAILED, problem, None, Some(advice))
+    })
 }
 
 /// Minimum address space, which includes the space that threads reserve but do not use. With less, the server fails at

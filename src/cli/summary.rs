@@ -5,14 +5,35 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use super::logging;
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
 use crate::config::{self, Config};
+use crate::http::HttpServer;
 
-/// The startup message: listen address, data folder and a command to connect.
-pub(super) fn banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>, is_direct: bool) -> String {
-    let reach = if address.ip().is_unspecified() {
+/// The address at which a local client reaches a listen address.
+fn reachable(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())
     } else {
         address
-    };
+    }
+}
+
+/// The names and URLs of the open HTTP ports.
+pub(super) fn http_urls(http: &HttpServer) -> Vec<(&'static str, String)> {
+    let console = http.admin_url().map(|(scheme, address)| ("console", format!("{scheme}://{}/", reachable(address))));
+    let metrics = http.metrics_address().map(|address| ("metrics", format!("http://{}/metrics", reachable(address))));
+    console.into_iter().chain(metrics).collect()
+}
+
+/// The startup message: listen addresses, data folder and a command to connect.
+pub(super) fn banner(
+    config: &Config,
+    address: SocketAddr,
+    secure: Option<SocketAddr>,
+    is_direct: bool,
+    urls: &[(&'static str, String)],
+) -> String {
+    let reach = reachable(address);
+    let urls: String = urls.iter().map(|(name, url)| format!("{name:<12}{url}\n  ")).collect();
+    let audit = audit_line(config);
     let place = |address: SocketAddr| {
         if address.ip().is_unspecified() {
             format!("all interfaces, port {}", address.port())
@@ -33,14 +54,19 @@ pub(super) fn banner(config: &Config, address: SocketAddr, secure: Option<Socket
          listens on  {listens}\n  \
          data in     {}{cached}\n  \
          cores       {}\n  \
-         reach it    zoo-server shell {tls}-server {reach}\n",
+         {audit}{urls}reach it    zoo-server shell {tls}-server {reach}\n",
         folders(config),
         cores(config)
     )
 }
 
 /// The startup message for `--log-format json`.
-pub(super) fn json_banner(config: &Config, address: SocketAddr, secure: Option<SocketAddr>) -> String {
+pub(super) fn json_banner(
+    config: &Config,
+    address: SocketAddr,
+    secure: Option<SocketAddr>,
+    urls: &[(&'static str, String)],
+) -> String {
     let mut fields = vec![
         ("version", VERSION.to_owned()),
         ("address", address.to_string()),
@@ -48,6 +74,7 @@ pub(super) fn json_banner(config: &Config, address: SocketAddr, secure: Option<S
         ("log", config::folder(&config.storage.data_log_dir).display().to_string()),
     ];
     fields.extend(secure.map(|secure| ("secure_address", secure.to_string())));
+    fields.extend_from_slice(urls);
     logging::json_line("INFO", "server started", &fields)
 }
 
@@ -67,6 +94,10 @@ fn ensemble(config: &Config) -> Option<String> {
     Some(format!("server.{}, voters: {voters}{others}", quorum.my_id))
 }
 
+fn audit_line(config: &Config) -> String {
+    config.audit.as_ref().map(|audit| format!("audit log   {}\n  ", audit.destination)).unwrap_or_default()
+}
+
 fn cores(config: &Config) -> String {
     let cores = &config.cores;
     let shards: Vec<_> = cores.shards.iter().map(usize::to_string).collect();
@@ -82,6 +113,7 @@ fn cores(config: &Config) -> String {
 pub(super) fn check_text(config: &Config) -> String {
     let session = &config.session;
     let ensemble = ensemble(config).map(|ensemble| format!("ensemble    {ensemble}\n  ")).unwrap_or_default();
+    let audit = audit_line(config);
     let secure = config.security.tls.as_ref().and_then(|tls| tls.listen);
     let listens: Vec<_> =
         [config.client.listen.map(|listen| listen.to_string()), secure.map(|listen| format!("{listen} with TLS"))]
@@ -93,7 +125,7 @@ pub(super) fn check_text(config: &Config) -> String {
          {ensemble}listens on  {}\n  \
          data in     {}\n  \
          cores       {}\n  \
-         sessions    {} to {} ms, tick {} ms",
+         {audit}sessions    {} to {} ms, tick {} ms",
         listens.join("; "),
         folders(config),
         cores(config),
@@ -116,25 +148,26 @@ mod tests {
     #[test]
     fn the_banner_says_where_and_how() {
         let config = config(&[("dataDir", "/d"), ("dataLogDir", "/l")]).unwrap();
-        let text = banner(&config, "[::]:2181".parse().unwrap(), None, true);
+        let text = banner(&config, "[::]:2181".parse().unwrap(), None, true, &[("console", "http://h:1/".to_owned())]);
+        assert!(text.contains("\n  console     http://h:1/\n"), "{text}");
         assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
         assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
         assert!(text.contains("cores       replica and log 0, shards 1 2\n"), "{text}");
         assert!(text.ends_with("reach it    zoo-server shell -server 127.0.0.1:2181\n"), "{text}");
         let secure = "10.0.0.1:6".parse().unwrap();
-        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false);
+        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false, &[]);
         assert!(
             text.contains("page cache") && text.contains("listens on  10.0.0.1:5; with TLS 10.0.0.1:6\n"),
             "{text}"
         );
-        let text = banner(&config, secure, Some(secure), true);
+        let text = banner(&config, secure, Some(secure), true, &[]);
         assert!(text.ends_with("shell --cacert CA.pem --cert CLIENT.pem -server 10.0.0.1:6\n"), "{text}");
     }
 
     #[test]
     fn the_banner_is_json_when_the_log_is() {
         let config = config(&[("dataDir", "/d")]).unwrap();
-        let line = json_banner(&config, "10.0.0.1:5".parse().unwrap(), None);
+        let line = json_banner(&config, "10.0.0.1:5".parse().unwrap(), None, &[]);
         let line: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!((line["address"].as_str(), line["data"].as_str()), (Some("10.0.0.1:5"), Some("/d/zoo-1")));
         assert_eq!((line["level"].as_str(), line["message"].as_str()), (Some("INFO"), Some("server started")));

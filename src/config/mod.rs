@@ -26,6 +26,7 @@
 //! an entry in `keys` and in the configuration guide.
 
 mod access;
+mod audit;
 mod client;
 mod client_tls;
 mod cores;
@@ -35,6 +36,7 @@ mod ensemble;
 mod env_file;
 mod error;
 mod fill;
+mod http;
 mod jaas;
 mod jvm_flags;
 mod keys;
@@ -55,6 +57,7 @@ mod stores;
 mod tree;
 
 pub use access::AccessConfig;
+pub use audit::AuditConfig;
 pub use client::ClientConfig;
 pub use client_tls::{ClientSource, PRIVATE_KEY, client_tls};
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX, parse_list as parse_core_list};
@@ -63,6 +66,7 @@ pub use dynamic::ConfigFiles;
 pub use env_file::Variables;
 pub use error::{ConfigError, ErrorKind, Location};
 pub use fill::Start;
+pub use http::{AdminConfig, HttpConfig};
 pub use listen::{Host, Listen};
 pub use load::{Source, load, load_with_environment};
 pub use notices::{Notice, NoticeKind, Notices};
@@ -84,6 +88,10 @@ pub struct Config {
     pub access: AccessConfig,
     /// TLS and SASL.
     pub security: SecurityConfig,
+    /// The admin server and the Prometheus port.
+    pub http: HttpConfig,
+    /// The audit log, if it is enabled.
+    pub audit: Option<AuditConfig>,
     /// Features of the data tree.
     pub tree: TreeConfig,
     /// Where and how data is kept.

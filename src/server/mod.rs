@@ -19,13 +19,17 @@
 //! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | [`disk_watch`] | warnings about a slow or hanging disk |
+//! | [`inspector`] | reports the status to the HTTP interfaces |
+//! | [`audit`] | the audit log |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
+pub mod audit;
 pub mod back_pressure;
 mod backlog;
 pub mod disk_watch;
 pub mod embedded;
+pub mod inspector;
 mod learner_stream;
 mod log_thread;
 mod messages;
@@ -42,3 +46,4 @@ pub mod takeover;
 mod tests;
 
 pub use peers::View as PeerView;
+pub use shard::{Gathering, Observation};

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::audit;
 use crate::admin;
 use crate::ids::ServerId;
 use crate::pipeline;
@@ -62,6 +63,8 @@ pub struct Options {
     pub tree: tree::Options,
     /// Ensemble options; `None` for a standalone server.
     pub ensemble: Option<EnsembleOptions>,
+    /// Receives the records of the audit log; `None`: no auditing.
+    pub audit: Option<Arc<audit::Queue>>,
     /// Makes the n-th disk write or sync fail. Only for tests that run real processes.
     pub fault: Option<crate::rt::faulty::Fault>,
 }
@@ -106,6 +109,7 @@ impl Options {
                 tick_ms: 2000,
                 drain_timeout: Duration::from_millis(500),
                 words: admin::Whitelist::parse(None, false),
+                is_inspected: false,
                 about: Arc::new(about),
             },
             replica: replica::Options {
@@ -122,6 +126,7 @@ impl Options {
             tree: tree::Options { hash_seed, digest_enabled: true, owners: pipeline.owners() },
             pipeline,
             ensemble: None,
+            audit: None,
             fault: None,
         }
     }
@@ -306,8 +311,17 @@ pub struct ShardOptions {
     pub drain_timeout: Duration,
     /// The allowed four-letter commands.
     pub words: admin::four_letter::Whitelist,
+    /// Whether an HTTP interface may ask for metrics.
+    pub is_inspected: bool,
     /// Information for `conf`, `envi` and other commands.
     pub about: Arc<About>,
+}
+
+impl ShardOptions {
+    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
+    pub fn is_monitored(&self) -> bool {
+        self.is_inspected || self.words.allows(admin::Word::Mntr)
+    }
 }
 
 /// SASL for clients.
