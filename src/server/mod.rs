@@ -9,6 +9,7 @@
 //! | `takeover` | imports and exports Apache's data |
 //! | [`backup`], [`restore`] | the tree as one of Apache's snapshot files, for the admin commands |
 //! | `shard/` | one executor's share of the clients |
+//! | [`back_pressure`] | limits for a client that does not read its responses |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
 //! | `messages` | the messages to the replica and the log thread |
@@ -18,7 +19,7 @@
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `backlog` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
-//! | `disk_watch` | warnings about a slow or hanging disk |
+//! | [`disk_watch`] | warnings about a slow or hanging disk |
 //! | `vitals` | signs of life of the threads, for health checks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`audit`] | the audit log |
@@ -26,9 +27,10 @@
 
 mod acceptor;
 pub mod audit;
+pub mod back_pressure;
 mod backlog;
 pub mod backup;
-mod disk_watch;
+pub mod disk_watch;
 pub mod embedded;
 pub mod inspector;
 mod learner_stream;
@@ -48,4 +50,5 @@ pub mod takeover;
 mod tests;
 mod vitals;
 
+pub use peers::View as PeerView;
 pub use shard::{Gathering, Observation};
