@@ -23,7 +23,7 @@ pub struct Keyed {
 }
 
 impl Keyed {
-    /// Adds the measurements of an earlier period. Learners that have left since are omitted, which bounds their number.
+    /// Adds the measurements of an earlier period. It omits learners that have left, which bounds their number.
     pub(super) fn add_earlier(&mut self, earlier: &Self) {
         self.reads.add_earlier(&earlier.reads, Distribution::merge);
         self.writes.add_earlier(&earlier.writes, Distribution::merge);

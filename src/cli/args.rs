@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench::BenchArgs;
-use super::dashboard::DashboardCommand;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
 use crate::ids::Zxid;
@@ -115,6 +114,15 @@ pub(super) enum SnapshotCommand {
     Dump(SnapshotDumpArgs),
     /// Check snapshots for damage. Exits with 1 if one is damaged or incomplete.
     Verify(InspectArgs),
+}
+
+/// Subcommands of `dashboard`.
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(super) enum DashboardCommand {
+    /// Print a Grafana dashboard as JSON. Load it with Dashboards > New > Import, or provision it as a file.
+    Grafana,
+    /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
+    Alerts,
 }
 
 /// The files to inspect. Nothing is changed or locked, so a server may be running.

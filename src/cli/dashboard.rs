@@ -3,20 +3,10 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use clap::Subcommand;
-
 use super::EXIT_FAILED;
+use super::args::DashboardCommand;
 use super::logging::complain;
 use crate::admin::dashboard;
-
-/// Subcommands of `dashboard`.
-#[derive(Clone, Copy, Debug, Subcommand)]
-pub(super) enum DashboardCommand {
-    /// Print a Grafana dashboard as JSON. Load it with Dashboards > New > Import, or provision it as a file.
-    Grafana,
-    /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
-    Alerts,
-}
 
 pub(super) fn run(command: DashboardCommand) -> ExitCode {
     let text = match command {

@@ -62,7 +62,7 @@ pub fn folder_bytes(folder: &Path) -> u64 {
 
 /// The number of files that this process has open.
 pub fn open_files() -> Option<u64> {
-    // Since Linux 6.2, the folder's size is the number of its entries. Listing them takes milliseconds on a busy server.
+    // Since Linux 6.2, the folder's size is the number of its entries. Listing thousands takes milliseconds.
     let counted = fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|files| *files > 0);
     counted.or_else(|| Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64))
 }
