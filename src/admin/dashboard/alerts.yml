@@ -164,3 +164,13 @@ groups:
           description: >-
             Clients exceed maxClientCnxns, maxCnxns or the limit on file descriptors. Find the addresses with the most
             connections with the command `cons`.
+
+      - alert: ZooAuditRecordsDropped
+        expr: increase(zoo_audit_dropped_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The audit log of {{ $labels.instance }} is incomplete."
+          description: >-
+            The server drops records when their output is blocked or too slow, so that clients do not wait. Check the
+            disk of the audit file, or the program that reads the standard output.
