@@ -71,7 +71,9 @@ def thread_times(servers):
     times = {}
     for task in (task for server in servers for task in glob.glob(f"/proc/{server.pid}/task/*")):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"{task}/comm") as name, open(f"{task}/schedstat") as stat:
-            times[task] = ("http" if name.read().startswith("zoo-http") else "serving", int(stat.read().split()[0]))
+            # The log thread has background work after a load, and no observer involves it.
+            group = {"zoo-http": "http", "zoo-http-work": "http", "zoo-log": "log"}.get(name.read().strip(), "serving")
+            times[task] = (group, int(stat.read().split()[0]))
     return times
 
 
@@ -112,6 +114,7 @@ def measure(servers, observers, options):
             steady = bench(servers, options, "--rate", str(options.rate))
         figures[f"p99 at {options.rate}/s, us"][is_observed].append(steady["latency_us"]["p99"])
         figures["HTTP threads, CPU ms/s"][is_observed].append(used["http"])
+    time.sleep(options.seconds)  # the server frees memory when it becomes idle
     for is_observed in runs(min(options.rounds, 3)):
         with cpu_meter(servers) as used:
             time.sleep(options.seconds)  # the period of the measurement
@@ -130,7 +133,7 @@ def report(figures, observers):
     for name, (without, observed) in figures.items():
         is_cpu = "CPU" in name
         changes = [new - old if is_cpu else (new / old - 1) * 100 for old, new in zip(without, observed)]
-        cpu_ms += statistics.median(changes) if is_cpu else 0
+        cpu_ms += max(statistics.median(changes), 0) if is_cpu else 0
         print(f"{name:28}{spread(without):>42}{spread(observed):>42}   {spread(changes)} {'ms/s' if is_cpu else '%'}")
     for path, seconds in observers.seconds.items():
         print(f"{len(seconds)} requests for {path}: {spread([each * 1000 for each in seconds])} ms")
