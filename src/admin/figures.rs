@@ -80,6 +80,16 @@ names! {
         OtherEnsembleNamed = "ensemble_auth_fail",
         /// Clients whose ensemble name was not checked.
         EnsembleNotCompared = "ensemble_auth_skip",
+        /// Plain connections to an admin port that also accepts TLS.
+        InsecureAdmin = "insecure_admin_count",
+        /// `snapshot` commands that failed.
+        SnapshotErrors = "snapshot_error_count",
+        /// `snapshot` commands that came too soon after the previous one.
+        SnapshotsRateLimited = "snapshot_rate_limited_count",
+        /// `restore` commands that failed.
+        RestoreErrors = "restore_error_count",
+        /// `restore` commands that came too soon after the previous one.
+        RestoresRateLimited = "restore_rate_limited_count",
     }
 }
 
@@ -134,6 +144,8 @@ names! {
         ProposalTime = "proposal_process_time",
         /// One transaction's share of a log write and sync, microseconds.
         SyncProcessTime = "sync_process_time",
+        /// One `restore` command, microseconds.
+        RestoreTime = "restore_time",
     }
 }
 
@@ -155,6 +167,7 @@ impl Measure {
                 | Self::PrepTime
                 | Self::ProposalTime
                 | Self::SyncProcessTime
+                | Self::RestoreTime
         )
     }
 }

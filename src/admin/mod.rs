@@ -4,18 +4,22 @@
 //! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it
 //! sends the text. Metrics of components that this server lacks are zero.
 //!
+//! [`command`] names the admin commands of the HTTP interface, and [`report`] formats the same status as their [`json`].
 //! [`prometheus`] formats the same metrics for `/metrics`, and [`dashboard`] has the queries that read them.
 
 mod absent;
 mod answer;
 mod catalog;
+pub mod command;
 pub mod dashboard;
 pub mod figures;
 pub mod four_letter;
 mod java;
+pub mod json;
 pub mod keyed;
 pub mod prometheus;
 pub mod recorded;
+pub mod report;
 pub mod status;
 pub mod version;
 

@@ -162,7 +162,7 @@ fn assemble(
     let client = ClientConfig::read(&mut settings, listen, session.read_only_mode)?;
     let security = security::load(&mut settings, secure_listen)?;
     let access = AccessConfig::read(&mut settings, &security)?;
-    let http = HttpConfig::read(&mut settings)?;
+    let http = HttpConfig::read(&mut settings, file)?;
     let audit = AuditConfig::read(&mut settings)?;
     let tree = TreeConfig::read(&mut settings)?;
     let cores = Cores::read(&mut settings, machine, &storage.data_log_dir)?;

@@ -10,6 +10,8 @@
 //! | `accept` | accepts connections, with or without TLS, and speaks HTTP on them |
 //! | `connections` | limits the number of connections and closes idle ones |
 //! | `routes` | maps each path to its handler |
+//! | `commands/` | Apache's admin commands |
+//! | `restorer` | the interface through which `restore` replaces the server's data |
 //! | `context` | the state that handlers share, including paced access to the server's status |
 //! | `metrics`, `exporter` | `/metrics`: the handler, and the data for a scrape |
 //! | `exchange` | requests and responses |
@@ -17,13 +19,16 @@
 
 mod accept;
 mod budget;
+mod commands;
 mod connections;
 mod context;
 mod exchange;
 mod exporter;
 mod metrics;
 pub mod options;
+mod restorer;
 mod routes;
 mod runtime;
 
+pub use restorer::Restorer;
 pub use runtime::{HttpServer, Interface, StartError};

@@ -15,6 +15,7 @@
 //! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
 //! | [`read_only`] | the same folder for other threads and processes, which only read |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
+//! | [`files`] | whole files beside the data folder: backups and uploads |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
 //! | [`faulty`] | disk fault injection |
@@ -29,6 +30,7 @@ pub mod clock;
 pub mod exchange;
 pub mod executor;
 pub mod faulty;
+pub mod files;
 pub mod inbox;
 pub mod interrupts;
 pub mod limits;

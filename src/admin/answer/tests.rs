@@ -27,6 +27,8 @@ fn tally(values: &[u64]) -> Tally {
 fn connection(peer: &str, session: Option<ConnectionSession>, expires: i64) -> ConnectionStatus {
     ConnectionStatus {
         peer: peer.parse().unwrap(),
+        accepted: WallTime(1_795_358_777_182),
+        is_secure: false,
         reading: true,
         writing: false,
         queued: 0,
@@ -76,7 +78,6 @@ fn status() -> Status {
     let session = ConnectionSession {
         id: SESSION,
         last_op: Some(OpCode::EXISTS),
-        established: WallTime(1_795_358_777_182),
         timeout_ms: 30_000,
         last_cxid: Some(6),
         last_zxid: Zxid(3),

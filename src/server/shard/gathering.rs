@@ -1,16 +1,17 @@
 //! Merges the reports of the replica and all shards into one status, for four-letter commands and the HTTP interfaces.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::admin::figures::{Counter, Figures};
 use crate::admin::keyed::{self, Keyed};
 use crate::admin::recorded::Recorded;
 use crate::admin::status::{
-    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ResponseBytes, SessionStatus, Status,
+    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes,
+    SessionStatus, Status,
 };
 use crate::admin::{self, Word};
 use crate::ids::{SessionId, Zxid};
-use crate::replica::message::{EnsembleReport, Gathered, ReplicaReport, Standing};
+use crate::replica::message::{EnsembleReport, Gathered, LearnerReport, ReplicaReport, Standing};
 use crate::rt::{clock, process};
 use crate::server::options::About;
 use crate::time::{Instant, WallTime};
@@ -44,6 +45,7 @@ pub struct Gathering {
     pub(super) about: Arc<About>,
     pub(super) connections_rejected: u64,
     pub(super) handshakes: u64,
+    pub(super) http_figures: Option<Arc<Mutex<Figures>>>,
 }
 
 /// The state of a server at one moment.
@@ -58,6 +60,8 @@ pub struct Observation {
     pub is_serving: bool,
     /// The replica's report, if the command needs it.
     pub replica: Option<ReplicaReport>,
+    /// Time since startup, milliseconds.
+    pub uptime_ms: u64,
 }
 
 impl Gathering {
@@ -68,14 +72,23 @@ impl Gathering {
         if let Some(gathered) = &gathered {
             self.add(gathered);
         }
+        self.add_http_figures();
+        let uptime_ms = clock::now().since(self.about.started).as_millis() as u64;
         let Self { status, version, standing, is_serving, .. } = self;
         let replica = gathered.map(|gathered| Arc::unwrap_or_clone(gathered).replica);
-        Observation { status, version, standing, is_serving, replica }
+        Observation { status, version, standing, is_serving, replica, uptime_ms }
     }
 
     /// The output of the four-letter command. This may block, like [`Gathering::finish`].
     pub(super) fn into_text(self) -> String {
         admin::answer(self.word, &self.finish().status)
+    }
+
+    /// `srst` does not reset these, because Prometheus's counters must not decrease.
+    fn add_http_figures(&mut self) {
+        if let Some(figures) = self.http_figures.as_ref().filter(|_| self.word == Word::Mntr) {
+            self.status.monitor.figures.merge(&figures.lock().unwrap_or_else(PoisonError::into_inner));
+        }
     }
 
     /// Reads the values that come from the file system.
@@ -126,6 +139,9 @@ impl Gathering {
             if let Some(ensemble) = &gathered.replica.ensemble {
                 derived::add_ensemble_counters(&mut status.monitor.figures, ensemble);
             }
+        } else {
+            let slow_syncs = parts::<Figures>(gathered).filter_map(|figures| figures.counter(Counter::SlowSyncs));
+            status.monitor.figures.add(Counter::SlowSyncs, slow_syncs.sum());
         }
         status.monitor.figures.add(Counter::ConnectionsRejected, self.connections_rejected);
         status.monitor.response_bytes = stats.response_bytes;
@@ -220,5 +236,20 @@ fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: In
         global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
         leader,
         lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),
+        leader_id: ensemble.leader,
+        observers: ensemble.learners.iter().filter_map(observer_status).collect(),
     }
+}
+
+fn observer_status(learner: &LearnerReport) -> Option<ObserverStatus> {
+    let link = learner.link.filter(|_| learner.is_observer && learner.is_synced)?;
+    Some(ObserverStatus {
+        server: learner.server,
+        peer: link.peer,
+        established: link.opened,
+        queued: link.queued,
+        queued_bytes: link.queued_bytes,
+        counts: PacketCounts { received: link.received, sent: link.sent, requests: learner.requests },
+        last_zxid: link.last_sent,
+    })
 }
