@@ -14,11 +14,11 @@ use crate::time::WallTime;
 /// Maximum number of learners with series of their own. Unknown servers choose their own ids.
 const LEARNERS_MAX: usize = 64;
 
-/// The counters of `mntr` that Apache's provider lacks: the name there, the name here, and the help text.
-const COUNTERS: &[(&str, &str, &str)] = &[
-    ("fsync_threshold_exceed_count", "zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms."),
-    ("audit_written_count", "zoo_audit_written_total", "Records written to the audit log."),
-    ("audit_dropped_count", "zoo_audit_dropped_total", "Records that the audit log dropped."),
+/// The counters of `mntr` that Apache's provider lacks, each with its name here and its help text.
+const COUNTERS: &[(Counter, &str, &str)] = &[
+    (Counter::SlowSyncs, "zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms."),
+    (Counter::AuditWritten, "zoo_audit_written_total", "Records written to the audit log."),
+    (Counter::AuditDropped, "zoo_audit_dropped_total", "Records that the audit log dropped."),
 ];
 
 /// The data for a scrape in addition to [`Status`].
@@ -160,14 +160,11 @@ fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
 
 /// Whether this metric of `mntr` appears under a `zoo_*` name instead.
 pub(super) fn renames(name: &str) -> bool {
-    COUNTERS.iter().any(|(in_mntr, ..)| *in_mntr == name)
+    COUNTERS.iter().any(|(source, ..)| source.name() == name)
 }
 
 fn of_counters(figures: &Figures) -> impl Iterator<Item = Family> {
-    Counter::ALL.iter().filter_map(|&known| {
-        let &(_, name, help) = COUNTERS.iter().find(|(in_mntr, ..)| *in_mntr == known.name())?;
-        Some(counter(name, help).with(figures.counter(known)?))
-    })
+    COUNTERS.iter().filter_map(|&(source, name, help)| Some(counter(name, help).with(figures.counter(source)?)))
 }
 
 fn of_resources(facts: &Facts) -> impl Iterator<Item = Family> {

@@ -111,14 +111,16 @@ impl Output {
                 let gathered = Arc::make_mut(gathered);
                 self.watch.add_to(ask.question, gathered);
                 self.add_send_queues(gathered);
-                if ask.question == Question::Stats {
-                    self.audit(|audit| gathered.parts.push(Part(Arc::new(audit.figures()))));
-                }
-                if matches!(ask.question, Question::Stats | Question::ResetStats) {
-                    self.measure(|meters| gathered.parts.extend(meters.parts()));
-                }
-                if ask.question == Question::ResetStats {
-                    self.measure(|meters| meters.reset(recorded(gathered)));
+                match ask.question {
+                    Question::ResetStats => self.measure(|meters| {
+                        gathered.parts.extend(meters.parts());
+                        meters.reset(recorded(gathered));
+                    }),
+                    Question::Stats => {
+                        self.measure(|meters| gathered.parts.extend(meters.parts()));
+                        self.audit(|audit| gathered.parts.push(Part(Arc::new(audit.figures()))));
+                    }
+                    _ => {}
                 }
             }
             ToShard::Published(published) => {

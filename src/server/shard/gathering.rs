@@ -94,13 +94,10 @@ impl Gathering {
         admin::answer(self.word, &self.finish().status)
     }
 
+    /// `srst` does not reset these, because Prometheus's counters must not decrease.
     fn add_http_figures(&mut self) {
-        let Some(figures) = &self.http_figures else { return };
-        let lock = || figures.lock().unwrap_or_else(PoisonError::into_inner);
-        match self.word {
-            Word::Mntr => self.status.monitor.figures.merge(&lock()),
-            Word::Srst => lock().reset(),
-            _ => {}
+        if let Some(figures) = self.http_figures.as_ref().filter(|_| self.word == Word::Mntr) {
+            self.status.monitor.figures.merge(&figures.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
 
