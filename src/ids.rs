@@ -66,9 +66,10 @@ impl fmt::Display for Zxid {
 pub struct Epoch(pub u32);
 
 impl Epoch {
-    /// The largest epoch increase accepted from an unauthenticated peer. Each skipped epoch stands for a leader that a
-    /// quorum elected and that failed. A larger jump means a disk from another ensemble, or an attack. Epochs never
-    /// decrease, and there are only 2^31 of them.
+    /// The largest epoch increase accepted from an unauthenticated peer. The epoch grows by one each time a quorum
+    /// elects a leader, so a real jump of this size would take as many failed leaders. A larger jump means a disk from
+    /// another ensemble, or an attack. Accepting such jumps could use up the epochs, because they never decrease and
+    /// there are only 2^31 of them.
     pub const LEAP_MAX: u32 = 1 << 16;
 
     /// Whether a peer may raise `known` to this epoch; see [`Self::LEAP_MAX`].
@@ -77,11 +78,13 @@ impl Epoch {
     }
 }
 
-/// Identifies a history. A leader that has no id chooses one, and members save it with the data. Apache ZooKeeper has
-/// no such id. 0 means unknown.
+/// Identifies a history, that is, the sequence of transactions of one ensemble. If a leader's data has no history id
+/// yet, the leader chooses one, and the members save it with their data. Apache ZooKeeper has no such id. 0 means
+/// unknown.
 ///
-/// If that leader has no data either, it starts a new history. The id then holds the byte `0xe5`, the time in units of
-/// 16 ms (38 bits) and 18 random bits. All other ids are random, and do not show when the history began.
+/// If the leader that chooses the id has no data either, it starts a new history. The id then holds the byte `0xe5`,
+/// the time in units of 16 ms (38 bits) and 18 random bits. An id chosen for existing data is entirely random, and does
+/// not show when the history began.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -101,7 +104,7 @@ impl HistoryId {
 
     /// An id for a history that already has data.
     pub const fn of_existing_data(random: u64) -> Self {
-        // Setting the lowest bit avoids `UNKNOWN`, and clearing the highest avoids the tag.
+        // The set lowest bit keeps the id from being `UNKNOWN`. The clear highest bit rules out `BEGINNING_TAG`.
         Self(random >> 1 | 1)
     }
 

@@ -49,8 +49,9 @@
 //!
 //! # Calls from async code
 //!
-//! Every call blocks its thread: a write until it is on disk, and a call to an ensemble until there is a leader. So does
-//! dropping the last handle of a server. The servers run on their own threads, and work beside any async runtime or none.
+//! Every call blocks its thread. A write blocks until it is on disk, and a call to an ensemble blocks until there is a
+//! leader. Dropping the last handle of a server also blocks. The servers run on their own threads, so they work with
+//! any async runtime, or without one.
 //!
 //! In async code, run the calls on the runtime's pool for blocking work. [`ZookeeperServer`] and [`Ensemble`] are handles
 //! that you can clone into the closure. Share a [`Storage`] as `Arc<Mutex<Storage>>`. With tokio:

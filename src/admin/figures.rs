@@ -116,7 +116,7 @@ names! {
         FollowerSyncTime = "follower_sync_time",
         /// Like `FollowerSyncTime`, for an observer.
         ObserverSyncTime = "observer_sync_time",
-        /// Synchronizations by DIFF or TRUNC in progress, at the start and end of each.
+        /// The number of DIFF or TRUNC synchronizations in progress, sampled whenever one starts or ends.
         InflightDiffs = "inflight_diff_count",
         /// Like `InflightDiffs`, for SNAP.
         InflightSnaps = "inflight_snap_count",
@@ -172,21 +172,21 @@ names! {
         CommitHeard = Milestone::CommitHeard.name(),
         /// See [`Milestone::Applied`].
         Applied = Milestone::Applied.name(),
-        /// The stage `queue`.
+        /// The time that a request spends in the stage `queue`.
         PrepQueue = "prep_processor_queue_time_ms",
         /// One write and sync of the log.
         SyncFlush = "sync_processor_queue_flush_time_ms",
-        /// The stage `publish`.
+        /// The time that a request spends in the stage `publish`.
         WriteCommitted = "local_write_committed_time_ms",
-        /// The stage `answer`, of reads and writes together.
+        /// The time that a request spends in the stage `answer`, for reads and writes together.
         ReadFinal = "read_final_proc_time_ms",
         /// The same values as `ReadFinal`.
         WriteFinal = "write_final_proc_time_ms",
-        /// `SyncQueueAndFlush` without `SyncFlush`.
+        /// The time that a transaction waits for the log: `SyncQueueAndFlush` minus `SyncFlush`.
         SyncQueue = "sync_processor_queue_time_ms",
         /// From passing a transaction to the log until the replica knows that it is durable.
         SyncQueueAndFlush = "sync_processor_queue_and_flush_time_ms",
-        /// Handling the events of a turn that closes a session.
+        /// The time that the replica spends handling events in a turn in which it closes a session.
         CloseSessionPrep = "close_session_prep_time",
         /// A read's wait for earlier writes of its session.
         ReadCommitProc = "read_commitproc_time_ms",
@@ -212,8 +212,8 @@ impl Latency {
 
 /// The metrics of one thread, or of several threads merged.
 ///
-/// A metric exists once it is declared or recorded. Other metrics are not reported, because an unmeasured zero would be
-/// misleading.
+/// A metric exists once it is declared or recorded. Other metrics are not reported, because a zero for something that
+/// was never measured would be misleading.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     counters: [Option<u64>; Counter::ALL.len()],

@@ -43,8 +43,8 @@ pub struct QuotaSums {
     pub(super) bytes_usage: i64,
 }
 
-/// Reads all quotas (Apache's `QuotaMetricsUtils`). Clients can create any number of quotas, so never call this on a
-/// shard.
+/// Reads all quotas (Apache's `QuotaMetricsUtils`). Clients can create any number of quotas, so this may take a long
+/// time. Never call it on a shard.
 pub fn quotas(view: &View) -> Namespaces<QuotaSums> {
     let read = |path: String| StatsTrack::parse(view.znode(&path).and_then(|znode| znode.data()).unwrap_or_default());
     let add = |sum: &mut i64, value: Option<i64>| *sum = sum.saturating_add(value.unwrap_or(-1));

@@ -128,7 +128,8 @@ fn has_data(folder: &Path) -> bool {
     names.any(|name| name.starts_with("log.") || name.starts_with("snapshot."))
 }
 
-/// Adds Apache's files. Their names have a hexadecimal zxid without leading zeros; ours have 16 digits.
+/// Adds Apache's files to the list. In their names the hexadecimal zxid has no leading zeros, whereas our names always
+/// have 16 digits.
 fn add_others<T>(all: &mut Vec<T>, others: impl Iterator<Item = T>, name: impl Fn(&T) -> String) {
     let own: Vec<_> = all.iter().map(&name).collect();
     all.extend(others.filter(|other| !own.contains(&name(other))));

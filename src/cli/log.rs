@@ -278,8 +278,8 @@ impl fmt::Display for Judged {
     }
 }
 
-/// Reads the whole log as recovery does, including the links between files and the marker. Then rebuilds the tree and
-/// compares its digest with the digest in each record.
+/// Reads the whole log as recovery does, which also checks the links between the files and the log's marker file. Then
+/// rebuilds the tree and compares its digest with the digest in each record.
 fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);

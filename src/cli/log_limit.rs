@@ -4,9 +4,10 @@
 //! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and one more per
 //! [`PERIOD`]. Further lines are counted and summarized at the end of the period or at exit.
 //!
-//! Lines are counted by the address that they name, or by the server id if they name no address. A flood of lines about
-//! an unknown server therefore does not suppress lines about a member. The address takes precedence, because an unknown
-//! server can claim any id. Beyond [`SUBJECTS_MAX`], addresses and servers share one count.
+//! Each call site counts its lines separately for each subject. The subject is the address that the line names, or the
+//! server id if the line names no address. A flood of lines about an unknown server therefore does not suppress lines
+//! about a member. The address takes precedence, because an unknown server can claim any id. Once a call site has
+//! [`SUBJECTS_MAX`] subjects, all further subjects share one count.
 //!
 //! Two kinds of lines are not limited: debug lines, and those of the [`UNLIMITED_TARGETS`].
 
@@ -131,7 +132,7 @@ impl LogLimit {
         false
     }
 
-    /// Allows one more line per call site and subject, and returns the period's summaries.
+    /// Ends the period and returns its summaries. Each call site may then log one more line per subject.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {

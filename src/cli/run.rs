@@ -74,7 +74,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
     let mut options = server_options(&config)?;
-    // This must follow the check for a missing log. Without its log, this server's data would appear outdated.
+    // Check for a missing log first. Without its log, this server's data would look older than Apache's.
     takeover::before_start(&config, &options)?;
     if let Some(quorum) = &config.quorum {
         config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
@@ -102,8 +102,8 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     Ok(Some(Started { server, http, banner }))
 }
 
-/// Minimum address space, which includes the space that threads reserve but do not use. With less, the server fails at
-/// startup or on its first connections.
+/// The minimum limit on the process's address space. It includes the space that threads reserve but do not use. With a
+/// lower limit, the server fails at startup or on its first connections.
 const ADDRESS_SPACE_MIN: u64 = 512 << 20;
 
 fn check_address_space(limit: u64) -> Result<(), Failure> {

@@ -32,11 +32,13 @@ use crate::time::WallTime;
 /// or imported.
 const USED: &str = "zoo-1.used";
 
-/// Marker file, written before our folders in `dataDir` and `dataLogDir` are renamed. After a crash, the next start renames the rest.
+/// Marker file, written before our folders in `dataDir` and `dataLogDir` are renamed. If the process crashes before
+/// both are renamed, the next start finds the marker and finishes the renaming.
 const SET_ASIDE: &str = "set-aside";
 
-/// File in `dataDir` with a member's accepted epoch and whether its history is in doubt, as in `7 false`. It preserves
-/// both values after the old `zoo-1` is renamed, until the new `zoo-1` is complete.
+/// File in `dataDir` that preserves two values of an ensemble member during an import: its accepted epoch, and whether
+/// its history is in doubt (may lack acknowledged writes). An example is `7 false`. The file is needed from the time
+/// the old `zoo-1` is renamed until the new `zoo-1` is complete.
 const PROMISED: &str = "zoo-1.promised";
 
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
@@ -86,7 +88,7 @@ fn forget_use(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Reads [`PROMISED`]. Invalid content puts the history in doubt.
+/// Reads [`PROMISED`]. If the content is invalid, the history is treated as in doubt.
 fn promised(data_dir: &Path) -> io::Result<(Epoch, bool)> {
     let text = match fs::read_to_string(data_dir.join(PROMISED)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Epoch(0), false)),
@@ -255,7 +257,7 @@ fn read(
         how.damage = Damage::CutAt(last);
     }
     let folders = apache_folders(config);
-    // Apache creates this folder at its first start.
+    // Apache creates this folder at its first start. If it is missing, the volume is probably not mounted.
     let is_mounted = folders.logs.exists();
     if !is_mounted && options.ensemble.is_none() {
         return Err(log_is_not_mounted(&folders.logs));
@@ -328,7 +330,7 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
         if is_there {
             let renamed = fs::rename(&source, &target).and_then(|()| File::open(parent)?.sync_all());
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
-            // Otherwise a folder that the operator moves back would be renamed again.
+            // Remove the marker. Otherwise, if the operator moves the folder back, it would be renamed again.
             let _ = fs::remove_file(target.join(SET_ASIDE));
             tracing::info!(target: "import", folder = %target.display(), "renamed outdated data folder");
         }

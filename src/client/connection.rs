@@ -264,7 +264,7 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // The identities of callers that are still waiting are the last entries in `identities`.
+    // Auth responses come in order, and waiting callers own the last identities. Add `None` for the earlier ones.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }

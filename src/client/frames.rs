@@ -27,7 +27,7 @@ pub(crate) fn put_ping(out: &mut Vec<u8>) {
     put_request(out, Xid::PING, OpCode::PING, |_| {});
 }
 
-/// Wraps around to 1, because negative xids are reserved.
+/// Returns the xid after `xid`. It wraps around to 1, because negative xids are reserved.
 #[inline]
 pub(crate) const fn next_xid(xid: i32) -> i32 {
     match xid.checked_add(1) {

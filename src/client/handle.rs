@@ -156,7 +156,7 @@ impl Client {
         let (caller, receiver) = mpsc::channel();
         let is_full = |state: &State| state.pending.len() >= PENDING_MAX;
         let (mut writer, mut state) = loop {
-            // Wait for a free slot without holding the writer, which the background thread needs to reconnect.
+            // Wait for fewer pending requests. Do not hold the writer: the background thread needs it to reconnect.
             drop(self.shared.wait_while(None, is_full));
             let writer = self.shared.writer();
             let state = self.shared.state();

@@ -72,7 +72,7 @@
 //! - Watches and the listener receive an event before any later response reaches its caller.
 
 // Callers encode and write their own requests (`handle`), then wait. The background thread (`connection`) reads the
-// responses. The two sides meet in `shared`.
+// responses. The state that both sides use is in `shared`.
 
 mod builder;
 mod connect_string;

@@ -114,7 +114,7 @@ impl Watches {
             _ => return,
         };
         let senders = self.tables[kind as usize].entry(watch.path).or_default();
-        // Otherwise a caller that keeps setting and dropping watches on an unchanged znode would leak memory.
+        // Remove dropped handles, or repeatedly setting and dropping a watch on an unchanged znode would leak memory.
         senders.retain(|sender| !sender.is_disconnected());
         senders.push(watch.sender);
     }

@@ -111,7 +111,8 @@ fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
 
 type Certificates = Vec<rustls::pki_types::CertificateDer<'static>>;
 
-/// Returns the certificates of the trust store, or else of the system, and the setting to cite if they are unusable.
+/// Returns the trusted certificates: those of the trust store if one is configured, otherwise those of the system. Also
+/// returns the setting that an error message should cite if they are unusable.
 fn trusted(settings: &mut Settings, by: &Setting) -> Result<(Certificates, Setting), ConfigError> {
     let store = StoreSettings::trust(settings);
     if let Some(location) = store.location.clone() {

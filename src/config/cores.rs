@@ -1,11 +1,12 @@
 //! Assignment of threads to cores.
 //!
-//! With more than four cores, the replica and the log get one each. With three or four they share one, because separate
-//! cores would take too much from the shards. Each remaining core runs a shard. Replica and log get the first cores, so
-//! the layout of a large machine extends that of a small one.
+//! With more than four cores, the replica and the log get one each. With three or four cores they share one, because
+//! separate cores would leave too few for the shards. Each remaining core runs a shard. The replica and the log get the
+//! first cores, so a larger machine has the same layout as a smaller one, with more shards added.
 //!
-//! If all disk interrupts go to one core, that core comes first. The log waits for the disk there, which avoids a
-//! cross-core wake-up (`rt/interrupts.rs`; 50 us per unbatched write on the development machine).
+//! If all disk interrupts go to one core, that core counts as the first core, and the log runs on it. This avoids a
+//! cross-core wake-up when a disk operation completes (see `rt/interrupts.rs`). On the development machine it saves 50
+//! us per unbatched write.
 //!
 //! With one core, all threads share it. With two cores, the log gets one. Shard and replica run as one thread on the
 //! other, so function calls replace wake-ups. The alternative is to run replica and log on one core and the shard on
@@ -15,9 +16,9 @@
 //! - Durable write throughput is 1.1 to 1.3 x, from 4 clients with 1 outstanding request to 32 clients with 32.
 //! - Read throughput is the same.
 //!
-//! A second shard on the log's core (`zoo.shards=2`) is slower: 0.6 x for pipelined reads, and 0.5 x for 256
-//! connections with one outstanding read. Each shard has half the work per turn and sleeps twice as often, and sleeping
-//! is expensive in glommio.
+//! A second shard on the log's core (`zoo.shards=2`) lowers throughput: to 0.6 x for pipelined reads, and to 0.5 x for
+//! 256 connections with one outstanding read each. Each shard then has half the work per turn and sleeps twice as
+//! often, and sleeping is expensive in glommio.
 
 use std::path::Path;
 
@@ -31,8 +32,8 @@ pub const SHARDS_MAX: usize = 256;
 const SHARED_CORES_MAX: usize = 4;
 
 /// Default time, in microseconds, that a replica or log on a dedicated core polls for work before it sleeps. A
-/// cross-core wake-up costs 5 to 40 us. If the spin time equals the cost of sleeping, the total cost is at most twice
-/// the optimum.
+/// cross-core wake-up costs 5 to 40 us. The default is close to that cost: a thread that spins for as long as a wake-up
+/// takes spends at most twice as much as the ideal choice between spinning and sleeping.
 pub const SPIN_US_DEFAULT: u32 = 50;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.

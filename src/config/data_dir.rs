@@ -107,9 +107,10 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
     }
 }
 
-/// Checks that a member without data may vote. This requires the operator's marker ([`take_initialize`]) or
-/// `db.autocreate=true`, the default. Otherwise the member is assumed to have lost its data. Its vote could then elect
-/// a leader that lacks acknowledged writes (ZOOKEEPER-2325). Call this after [`prepare`].
+/// Checks that a member without data may vote. It may vote if the operator has created the `initialize` file
+/// ([`take_initialize`]), or with `db.autocreate=true`, the default. Otherwise the member is assumed to have lost its
+/// data. Its vote could then elect a leader that lacks acknowledged writes (ZOOKEEPER-2325). Call this after
+/// [`prepare`].
 ///
 /// Apache's server would wait for the others to elect a leader and then sync from it. This server leaves the decision
 /// to the operator.
@@ -136,15 +137,16 @@ pub fn check_voter(
 }
 
 /// Checks that the log still exists, if there ever was one. An unmounted `dataLogDir` looks like an empty folder. A
-/// server that started on it would fall back to its newest snapshot or an empty tree, and could vote for an equally
-/// outdated peer.
+/// server that started with that folder would fall back to its newest snapshot or to an empty tree. It could then vote
+/// for an equally outdated peer.
 ///
-/// A log in use always has a segment. Purging keeps the active one, and replacing or truncating the log creates the new
-/// segment before removing the old ones. Snapshots without a log therefore mean that they were copied by hand or that
-/// the log is lost. The operator must confirm this ([`take_initialize`]). Call this after [`prepare`].
+/// A log in use always has at least one segment. Purging keeps the active segment, and replacing or truncating the log
+/// creates the new segment before removing the old ones. So if there are snapshots but no log, either the snapshots
+/// were copied by hand or the log is lost. The operator must confirm that the server may start anyway
+/// ([`take_initialize`]). Call this after [`prepare`].
 ///
-/// Returns true if the log is missing and the operator has confirmed it. In that case `initialize` does not also mark a
-/// member as new, because the member may have lost writes with its log.
+/// Returns true if the log is missing and the operator has confirmed the start. In that case the `initialize` file does
+/// not have its other meaning, that the member is new. The member may have lost writes together with its log.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
     // Segments that are misplaced next to the snapshots pass here. Opening the disk rejects them with better advice.

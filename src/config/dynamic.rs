@@ -16,12 +16,13 @@
 //! # Where zoo.cfg cannot be changed
 //!
 //! In containers, zoo.cfg is often in a read-only folder. Both dynamic files then go to `dataDir`, under the same
-//! names. If zoo.cfg is a symbolic link, `dataDir` gets a copy, because the target may be replaced at any time (a
-//! ConfigMap). At startup the newer configuration wins.
+//! names. If zoo.cfg is a symbolic link, `dataDir` also gets a copy of the dynamic file, because the link's target may
+//! be replaced at any time (as with a Kubernetes ConfigMap). At startup the server uses whichever configuration is
+//! newer.
 //!
-//! A volume can be copied to other machines, where the servers must not connect to the original ensemble. So files in
-//! `dataDir` record the members that zoo.cfg had when they were written ([`IN_ZOO_CFG`]). The files are ignored if
-//! zoo.cfg now has other addresses.
+//! A data volume can be copied to other machines, and servers that start from the copy must not connect to the original
+//! ensemble. So each dynamic file in `dataDir` records the members that zoo.cfg listed when the file was written
+//! ([`IN_ZOO_CFG`]). The file is ignored if zoo.cfg now lists other addresses.
 //!
 //! # A crash between two operations
 //!
@@ -120,8 +121,9 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     entries.filter_map(|entry| version(entry.path())).collect()
 }
 
-/// Whether this file came with a volume copied from another machine. That is assumed if the addresses in zoo.cfg match
-/// neither the file's members nor the members that zoo.cfg had when the file was written.
+/// Whether this file came with a volume copied from another machine. The file lists its own members, and also the
+/// members that zoo.cfg had when the file was written. It counts as copied if the addresses in the current zoo.cfg
+/// match neither list.
 pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
     let Ok(text) = fs::read_to_string(file) else { return false };
     let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
@@ -168,8 +170,9 @@ impl DynamicFiles {
         .map(drop)
     }
 
-    /// Removes the file of the proposed configuration. A failure is only logged: at worst, the next start needs quorums of both
-    /// configurations until it learns which one is committed.
+    /// Removes the file of the proposed configuration. A failure is only logged, because a leftover file does little
+    /// harm. At worst, after the next start the server requires a quorum in both configurations until it learns which
+    /// one is committed.
     fn forget_last_seen(&self) {
         for static_file in self.static_file.iter().chain([&self.in_data_dir]) {
             let file = next_file(static_file);
@@ -224,8 +227,8 @@ impl DynamicFiles {
         Ok(())
     }
 
-    /// Saves next to zoo.cfg. If that fails, saves in `dataDir` and returns the reason. The flag tells `save` whether
-    /// it may change zoo.cfg.
+    /// Calls `save` to write next to zoo.cfg. If that fails, calls `save` again to write in `dataDir`, and returns the
+    /// reason for the first failure. The second argument of `save` says whether it may change zoo.cfg.
     fn save_somewhere(&self, save: impl Fn(&Path, bool) -> Result<(), String>) -> Result<Option<String>, String> {
         let reason = match self.static_file.as_deref().map(|zoo_cfg| save(zoo_cfg, true)) {
             Some(Ok(())) => return Ok(None),

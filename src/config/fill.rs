@@ -13,7 +13,7 @@ use crate::time::Instant;
 use crate::zab::HistoryOptions;
 use crate::{http, pipeline, replica, server, storage, tree};
 
-/// Larger than Java's 50, because all clients of a failed server reconnect at once.
+/// The default is larger than Java's 50, because all clients of a failed server reconnect at once.
 const LISTEN_BACKLOG_DEFAULT: u32 = 1024;
 
 /// The server id in the session ids of a standalone server, regardless of `myid` (`ZooKeeperServer`).
@@ -26,13 +26,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// time out.
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
-/// A record can be longer than its request: it adds a sequential znode's path, a header, and a stat for each part of a
-/// multi. A closeSession record lists all ephemerals of the session, although its request is short.
+/// Lower bound for the limit on the length of a log record. A record can be longer than its request: it adds a
+/// sequential znode's path, a header, and a stat for each part of a multi. A closeSession record lists all ephemerals
+/// of the session, although its request is short.
 const RECORD_LEN_MIN: usize = 8 << 20;
 
-/// The longest transaction, in bytes. Apache's servers reject records longer than `jute.maxbuffer` plus its extra size,
-/// by default twice `jute.maxbuffer`. A request within `jute.maxbuffer` yields such a record only if its ACLs have many
-/// `auth` entries.
+/// The maximum length of a transaction, in bytes. Apache's servers reject a record that is longer than `jute.maxbuffer`
+/// plus an extra allowance. By default that sum is twice `jute.maxbuffer`. A request within `jute.maxbuffer` yields
+/// such a long record only if its ACLs have many `auth` entries.
 fn txn_bytes_max(request_len_max: usize) -> usize {
     let apaches_max = request_len_max.saturating_add(request_len_max.max(1024));
     apaches_max.saturating_sub(pipeline::TXN_OVERHEAD_BYTES).max(pipeline::TXN_OVERHEAD_BYTES)
@@ -100,7 +101,7 @@ impl Config {
     pub fn http_options(&self, has_ipv6: bool) -> http::options::Options {
         let admin = self.http.admin.as_ref().map(|admin| http::options::AdminPort {
             address: address(admin.listen, has_ipv6),
-            // As in Apache's server, a member serves without the port, because the quorum may need its vote.
+            // As in Apache, a member keeps running if this port cannot be opened: the quorum may need its vote.
             is_required: admin.is_port_explicit && self.quorum.is_none(),
             transport: admin.transport.clone(),
         });

@@ -48,7 +48,7 @@ pub struct AdminConfig {
 
 impl HttpConfig {
     pub(super) fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
-        // As in Apache's server, every other value enables it.
+        // As in Apache's server, any value except `false` enables the admin server.
         let is_enabled = settings.text("admin.enableServer").is_none_or(|setting| setting.value != "false");
         let admin = if is_enabled { Some(AdminConfig::read(settings)?) } else { None };
         let idle_ms = u64::try_from(settings.lenient_int("admin.idleTimeout", IDLE_TIMEOUT_DEFAULT_MS)).unwrap_or(0);
@@ -77,7 +77,7 @@ impl AdminConfig {
     }
 }
 
-/// As in Apache's server, HTTPS uses the stores of the quorum and not those of the client port.
+/// As in Apache's server, HTTPS uses the key store and trust store of the quorum, not those of the client port.
 fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
     let (keys, trust) = (StoreSettings::quorum_keys(settings), StoreSettings::quorum_trust(settings));
     let mut enabled = |key| settings.flag(key, false).then(|| settings.text(key)).flatten();

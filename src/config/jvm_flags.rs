@@ -128,8 +128,9 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Fails if a script that needs a shell may turn on one of the `PROTECTIONS`, because that flag could be missed.
-    /// Keys that are already set are exempt: `is_set` returns whether a key has a value from any source.
+    /// Fails if a script may turn on one of the `PROTECTIONS` but cannot be evaluated without a shell. The server could
+    /// then miss the flag and run unprotected. Keys that are already set are exempt: `is_set` returns whether a key has
+    /// a value from any source.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
             let flag = format!("-Dzookeeper.{key}=");

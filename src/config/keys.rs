@@ -178,8 +178,8 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.spin",
 ];
 
-/// Security keys that are ignored. A key is not listed here if ignoring it would admit unchecked clients. Such a key
-/// either takes effect or is an error (see `load`).
+/// Security keys that are ignored. A key is not listed here if ignoring it would admit clients without checking them.
+/// Such a key either takes effect or is an error (see `load`).
 const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "audit.enable", "fips-mode"];
 
 const NOT_BUILT: &[&str] = &[

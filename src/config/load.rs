@@ -55,8 +55,8 @@ pub fn load(source: &Source, overrides: &[(String, String)], machine: &Machine) 
 }
 
 /// Like [`load()`], but also reads the JVM flags that Apache's start scripts would use. They come from the environment
-/// (`SERVER_JVMFLAGS`, `JVMFLAGS`) and from `zookeeper-env.sh` and `java.env` next to zoo.cfg. As in Apache's server,
-/// the source overrides their system properties.
+/// (`SERVER_JVMFLAGS`, `JVMFLAGS`) and from `zookeeper-env.sh` and `java.env` next to zoo.cfg. As in Apache's server, a
+/// setting in `source` overrides a system property from these flags.
 pub fn load_with_environment(
     source: &Source,
     environment: &Variables,

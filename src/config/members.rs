@@ -33,7 +33,8 @@ pub(super) struct MemberLines {
 pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
-    /// Whether `clientPort` overrides the client address in this line, because zoo.cfg has not been updated for it yet.
+    /// Whether `clientPort` overrides the client address in this line. That is the case if the line is not in the
+    /// committed configuration, so zoo.cfg has not been updated to match it.
     pub(super) defers_to_client_port: bool,
 }
 
@@ -90,8 +91,9 @@ impl MemberLines {
         if self.proposed.is_empty() { Ok(None) } else { ensemble::parse(&self.proposed, multi_address).map(Some) }
     }
 
-    /// This server's own `server.N` line. While the server joins, only the proposed configuration has the line. Before
-    /// the server joins and after its removal, the line is in a comment of the dynamic file.
+    /// This server's own `server.N` line. Normally it is in the committed configuration. While the reconfiguration that
+    /// adds the server is in progress, only the proposed configuration has the line. Before that, and after the
+    /// server's removal, the line is in a comment of the dynamic file.
     pub(super) fn own(&self, my_id: i64, multi_address: bool) -> Result<Option<Own>, ConfigError> {
         let key = format!("server.{my_id}");
         let find = |lines: &[MemberLine]| lines.iter().find(|line| line.key == key).cloned();
@@ -212,9 +214,10 @@ fn saved_in_data_dir(
     None
 }
 
-/// The newest proposed configuration, if it is newer than the committed one. If the committed one has no version, a
-/// proposal whose version is the start of an epoch is ignored, because it changes no members. Apache's servers before
-/// ZOOKEEPER-3829 leave such files behind, regardless of `reconfigEnabled`.
+/// The newest proposed configuration, if it is newer than the committed one. There is one exception: the committed
+/// configuration has no version, and the proposal's version is the first zxid of an epoch. Such a proposal changes no
+/// members and is ignored. Apache's servers before ZOOKEEPER-3829 leave such files behind, regardless of
+/// `reconfigEnabled`.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

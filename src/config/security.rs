@@ -24,7 +24,8 @@ use crate::tls::{Acceptor, ClientAuth, Keys, Protocol, TlsError};
 pub struct SecurityConfig {
     /// TLS for clients, if any port offers it.
     pub tls: Option<TlsConfig>,
-    /// The users of SASL (DIGEST-MD5), from the section of `java.security.auth.login.config`; `None`: SASL is not offered.
+    /// The users of SASL (DIGEST-MD5), from the server's section in the JAAS file (`java.security.auth.login.config`).
+    /// With `None`, SASL is not offered.
     pub sasl_users: Option<Users>,
     /// `allowSaslFailedClients`: a client that fails SASL stays connected, without a SASL identity.
     pub sasl_failed_allowed: bool,
@@ -183,7 +184,7 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
 
 /// The settings of a key store or trust store.
 pub(super) struct StoreSettings {
-    /// The key of `location`, for messages.
+    /// The name of the configuration key that sets `location`, for error messages.
     location_key: &'static str,
     pub(super) location: Option<Setting>,
     password: Option<Setting>,
@@ -300,8 +301,9 @@ pub(super) struct Handshake<'a> {
     pub(super) suites: Option<&'a [String]>,
 }
 
-/// Loads the stores of a TLS port. For messages, `by` is the setting that enables TLS, and `without_certificates` is
-/// the line that disables client certificates.
+/// Loads the key store and trust store of a TLS port. Two arguments are only used in error messages: `by` is the
+/// setting that enables TLS, and `without_certificates` is the configuration line that would disable client
+/// certificates.
 pub(super) fn acceptor(
     settings: &mut Settings,
     by: &Setting,

@@ -145,9 +145,10 @@ pub struct Election {
     is_unproven: bool,
     /// The epoch that this server had accepted when it began to listen.
     promised: Epoch,
-    /// Set while this server waits for the others' answers before it votes.
+    /// Set while this server is *listening*: it collects the other servers' votes before it votes itself.
     listening: Option<Listening>,
-    /// The best candidate in these answers. This server does not vote for a worse one.
+    /// The best candidate that the other servers reported while this server listened. This server does not vote for a
+    /// worse one.
     pledge: Option<Vote>,
     proposal: Vote,
     /// The winning vote. The server sends it while it is not looking.
@@ -163,9 +164,9 @@ pub struct Election {
     /// Peers that were sent the proposal again. Each gets one reminder, or two servers with different configurations
     /// would remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// The servers in an older round that were sent the proposal, with that round. Each gets it once per round. A
-    /// server that does not know this one as a voter keeps its round and answers, so the two would otherwise answer
-    /// each other forever.
+    /// The servers in an older round that were already sent our proposal, each with its round. A server gets the
+    /// proposal only once per round. If it does not know this server as a voter, it stays in its round and answers.
+    /// Without the limit, the two would answer each other forever.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -345,7 +346,7 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // The candidate is a voter only in the proposed configuration, so voters without it refuse support.
+                // Retry: the candidate is a voter only in the proposed configuration, which some voters do not know.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -427,9 +428,9 @@ impl Election {
         !same
     }
 
-    /// Whether this server may adopt a configuration from a single vote. Versions are zxids and never decrease, so a
-    /// version that no leader can reach would block all reconfigurations. A server without a history may join any
-    /// ensemble.
+    /// Whether this configuration's version is plausible enough to adopt it from a single vote. Versions are zxids and
+    /// never decrease, so a version that no leader can reach would block all reconfigurations. A server without a
+    /// history accepts any version, because it may join any ensemble.
     fn is_version_in_reach(&self, membership: &Membership) -> bool {
         let own = u32::try_from(self.own.peer_epoch).unwrap_or(0);
         own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
@@ -497,7 +498,7 @@ impl Election {
             state: self.state(),
             leader: vote.leader,
             zxid: vote.zxid,
-            // A server that looks for a leader answers only servers with an older round.
+            // Send round 0 to get answers: a looking server answers only servers with an older round.
             election_epoch: if vote.zxid == LOST { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: NOTIFICATION_VERSION,
@@ -533,9 +534,9 @@ impl Election {
     }
 
     /// Counts the vote of an observer that the proposed configuration makes a voter. The observer stops looking as soon
-    /// as a server votes for itself, and may send nothing more. If its notification did not count, the two servers
-    /// would wait for each other forever (seed 947 of the simulator). A voter of the committed configuration that joins
-    /// as an observer does not count.
+    /// as it sees a server vote for itself, and may send nothing more. If this vote did not count, the candidate would
+    /// wait forever for the observer's vote, and the observer for the candidate to lead (seed 947 of the simulator). A
+    /// voter of the committed configuration that joins as an observer does not count.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if !self.membership.is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
             self.votes.insert(from, vote);
@@ -543,9 +544,9 @@ impl Election {
         }
     }
 
-    /// Joins the later round of a voter that has no candidate. A joining server may not vote for itself before its
-    /// configuration is committed, so it may need this server's vote to find a candidate. If this server stayed in its
-    /// round, each would wait forever for the other to switch.
+    /// Switches to the later round of a voter that has no candidate. That voter is a joining server, which may not vote
+    /// for itself before its configuration is committed. It may therefore need this server's vote to find a candidate.
+    /// If this server stayed in its own round, each would wait forever for the other to switch.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -574,7 +575,7 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // The sender was sent our vote. An Apache server drops a vote without a candidate, so ours needs one.
+            // The sender learns our round from our vote, but Apache drops a vote without a candidate. So pick one.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -601,10 +602,11 @@ impl Election {
     /// Returns the candidate of `vote`. Returns this server instead if it is a voter only in the proposed configuration
     /// and has a longer history.
     ///
-    /// Such a server begins without a candidate, as in Apache's `getInitId`. But the leader that proposed the
-    /// configuration may have lost the record that this server has logged. Then no other candidate can establish an
-    /// epoch whose quorum needs this server. So this server stands as a candidate. It does so only in every second
-    /// round, because voters that do not know the proposed configuration reject it.
+    /// A server that is a voter only in the proposed configuration begins without a candidate, as in Apache's
+    /// `getInitId`. But it may have logged the reconfiguration record, while the leader that proposed the record has
+    /// lost it. This server is then ahead of every other candidate, and none of them can establish an epoch whose
+    /// quorum needs this server. So this server becomes a candidate itself. It does so only in every second round,
+    /// because voters that do not know the proposed configuration reject it as a candidate.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
@@ -674,9 +676,9 @@ impl Election {
         decides(&self.membership) && self.last_seen.as_deref().is_none_or(decides)
     }
 
-    /// Whether a leader has enough supporters for this server to join it: a quorum of either configuration. A
-    /// reconfiguration may be waiting for this server (seed 332 of the simulator). Following is always safe, because
-    /// only the leader needs both quorums.
+    /// Whether a leader has enough supporters for this server to join it. A quorum of either configuration is enough,
+    /// because the other quorum of a pending reconfiguration may be waiting for this very server (seed 332 of the
+    /// simulator). Following is always safe, because only the leader needs both quorums.
     fn is_following(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
@@ -713,8 +715,8 @@ impl Election {
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
-        // A peer that reconnects is sent the last message again. If that were a vote from the finished election, the
-        // peer would start with a candidate that nobody follows. This also informs peers that are still looking.
+        // Send the outcome to all voters. Peers that still look learn it, and it becomes the message that is resent on
+        // a reconnect. Resending an old vote instead would give the peer a candidate that nobody follows.
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

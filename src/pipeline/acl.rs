@@ -34,14 +34,17 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
 /// Check results are cached for clients with more identities than this.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// If a client's identities are at most this large in total, each `auth` entry stores a copy of them, as in Apache.
+/// If a client's identities take at most this many bytes in total, each `auth` entry of an ACL is expanded to its own
+/// copy of them, as in Apache. Above this size, the `auth` entries are merged first.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
-/// The result of a check. It keeps the ACL alive so that no other ACL can reuse its address.
+/// A cached check result, with its ACL. The cache is keyed by the ACL's memory address, so it keeps the ACL alive to
+/// prevent another ACL from reusing that address.
 type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 
-/// Caches the check results of one request, keyed by ACL address and permissions. The operations of a request mostly
-/// repeat the same check, and a client may have a thousand identities. Allocates nothing for a client with few.
+/// Caches the check results of one request, keyed by the ACL's memory address and the wanted permissions. The
+/// operations of a request mostly repeat the same check, and a client may have a thousand identities. For a client with
+/// few identities, nothing is cached or allocated.
 #[derive(Default)]
 pub(super) struct Verdicts(RefCell<Option<Box<Known>>>);
 
@@ -145,7 +148,8 @@ impl Sorted {
 /// `hash` must be unpredictable for clients.
 ///
 /// # Errors
-/// INVALID_ACL, also if the result would exceed `bytes_max`: a few `auth` entries can expand to gigabytes.
+/// INVALID_ACL if the ACL is invalid, or if the result would exceed `bytes_max`. The limit is needed because a few
+/// `auth` entries can expand to gigabytes.
 pub fn fixup<'a>(
     list: &AclList<'a>,
     identities: &[Id<'_>],

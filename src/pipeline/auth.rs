@@ -259,7 +259,7 @@ pub fn authenticate(
         // These identities come from the SASL exchange and the TLS handshake, not from an `auth` request. Apache
         // verifies the certificate again here, which gains nothing.
         None | Some(Scheme::Sasl | Scheme::X509) => Err(AuthFailed),
-        // The caller has closed the connection if the name is another ensemble's ([`EnsembleScheme::is_other`]).
+        // The caller has already disconnected a client that named another ensemble ([`EnsembleScheme::is_other`]).
         Some(Scheme::Ensemble) => Ok(Vec::new()),
         Some(Scheme::Ip) => Ok(vec![ip_identity(peer)]),
         Some(Scheme::Digest) => {

@@ -1,5 +1,6 @@
-//! Upper bounds for the length of a request's log record, computed before the request is processed. A nearly full log
-//! can then accept requests that fit its reserved space and reject the rest before any state changes.
+//! Upper bounds for the length of a request's log record, computed before the request is processed. When the log is
+//! nearly full, the server uses them to accept only the requests that fit in the reserved space. It rejects the others
+//! before any state changes.
 
 use super::acl::auth_entries;
 use super::{CLOSE_PATHS_BYTES_MAX, CONFIG_PATH, Pipeline, Request};
@@ -45,8 +46,8 @@ impl Pipeline {
             }),
             OpCode::RECONFIG => {
                 let present = self.tree.view().znode(CONFIG_PATH).and_then(|znode| znode.data()).map_or(0, <[u8]>::len);
-                // The stored text spells out each member's role, hosts and weight. That is at most 16 times the
-                // shortest form of a member.
+                // The stored text spells out each member's role, hosts and weight. This makes a member at most 16 times
+                // as long as the shortest form that a request can use.
                 CONFIG_PATH.len() + 64 + present + 16 * request.body.len()
             }
             OpCode::CREATE_SESSION | OpCode::CHECK | OpCode::DELETE_CONTAINER => 0,

@@ -28,8 +28,8 @@ impl Pipeline {
         self.tree.view().ephemeral_count_of(session) > self.options.ending_step
     }
 
-    /// Advances a [long end](Self::is_long_end) by one transaction. The first marks the session, and the others delete
-    /// ephemerals.
+    /// Advances a [long end](Self::is_long_end) by one transaction. The first transaction marks the session as closing,
+    /// and each later one deletes some of its ephemerals.
     pub fn continue_end(&mut self, now: WallTime, session: SessionId, sink: &mut Sink<'_>) -> Done {
         if !self.sessions.is_ending(session) {
             let header = self.next_header(now, session, BEGIN_CXID, OpCode::CREATE_SESSION);
@@ -62,8 +62,8 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins the long end of its session. A client of an Apache follower cannot forge one,
-/// because it cannot choose both the cxid and the timeout.
+/// Whether this transaction begins the long end of its session. Such a transaction needs both a special cxid and a
+/// special timeout. A client of an Apache follower cannot forge one, because it cannot choose both values.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

@@ -63,8 +63,9 @@ pub struct Followed<'r> {
     pub txn: Txn<'r>,
     /// The result of applying it to the local tree.
     pub applied: Applied,
-    /// Set only for the first mismatch since the pipeline was created, its state was replaced, or a digest matched. All
-    /// mismatches are [counted](Pipeline::digest_mismatches).
+    /// The digest mismatch to report, if any. Of consecutive mismatches, only the first is reported. Reporting starts
+    /// again after a digest has matched or the state was replaced. All mismatches are
+    /// [counted](Pipeline::digest_mismatches).
     pub mismatch: Option<DigestMismatch>,
     /// Whether the local digest matched the leader's. Also true if no digest was compared.
     pub digest_ok: bool,
@@ -92,8 +93,8 @@ impl Followed<'_> {
     }
 }
 
-/// A local client's request that waits for its transaction. The two match if session and xid are equal. The requests of
-/// one session complete in order.
+/// A request of a client of this server that waits for its transaction from the leader. A transaction belongs to the
+/// request if both have the same session and xid. The requests of one session complete in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Awaiting {
     /// The client's session.
@@ -229,7 +230,7 @@ impl Pipeline {
 pub fn answer_of(followed: &Followed<'_>, awaiting: &Awaiting, out: &mut Vec<u8>) -> Answered {
     let Followed { header, txn, applied, .. } = followed;
     let (xid, zxid) = (awaiting.xid, header.zxid);
-    // As in Apache, the local error applies only if the leader also rejected the request.
+    // As in Apache, an error found before forwarding is used only if the leader also rejected the request.
     let err = match txn {
         Txn::Error { err } => awaiting.refused.unwrap_or(*err),
         Txn::Multi(_) if applied.subs.iter().any(|sub| sub.err == ErrorCode::SESSION_MOVED) => ErrorCode::SESSION_MOVED,

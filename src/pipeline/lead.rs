@@ -1,8 +1,8 @@
 //! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
-//! The leader's head includes uncommitted transactions. When its term ends, `step_down` keeps them and `rewind` rolls
-//! them back. A rollback resets the tree to an earlier version, undoes session changes from their journal, and resets
-//! the zxid. No trace of these transactions then remains for the next term.
+//! The leader's newest state (the head) includes uncommitted transactions. When its term ends, `step_down` keeps them,
+//! whereas `rewind` rolls them back. A rollback resets the tree to an earlier version, undoes session changes from
+//! their journal, and resets the zxid. No trace of these transactions then remains for the next term.
 //!
 //! Invariants:
 //! - Every forwarded write produces a transaction with the request's session and xid, if necessary an error
@@ -66,7 +66,7 @@ impl Pipeline {
         self.zxid = Zxid::new(epoch, 0);
         self.sessions.lead(mono);
         self.resume_key();
-        // Some awaited sessions may depend on transactions that the previous leader never committed.
+        // The previous leader may never have committed the createSession transactions that this server waits for.
         self.forget_awaited(mono);
     }
 
@@ -146,8 +146,9 @@ impl Pipeline {
     /// learner builds the reply. Other requests have no effect, and the caller handles `sync`. For createSession, the
     /// learner chooses the session id and sends the negotiated timeout as the body.
     ///
-    /// `request.owner` is the learner's link ([`Owner::learner`]), which owns the session. If it is [`Owner::BARRED`],
-    /// the only result is a SESSION_MOVED error.
+    /// `request.owner` identifies the link to the forwarding learner ([`Owner::learner`]). On the leader, that link is
+    /// the owner of the session. If `request.owner` is [`Owner::BARRED`], the request is not executed and produces only
+    /// a SESSION_MOVED error.
     pub fn process_forwarded(
         &mut self,
         now: WallTime,
@@ -190,19 +191,19 @@ impl Pipeline {
             return self.commit_error(header, ErrorCode::MARSHALLING_ERROR, sink);
         };
         if self.sessions.is_closing(request.session) {
-            // Otherwise the session would survive without some of its ephemerals.
+            // Reviving a closing session would leave it without the ephemerals that are already deleted.
             return self.commit_error(header, ErrorCode::SESSION_EXPIRED, sink);
         }
-        // `MOVED` is not a link, so it cannot be used to close the connection when the session ends.
+        // Do not store `MOVED` as the owner: it names no link, so the session's end could not be reported to it.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);
         self.logged(header, ErrorCode::OK)
     }
 
-    /// Checks for a learner that a reconnecting client's session is still valid (`Leader.revalidateSession`). If so,
-    /// the learner's link becomes the owner. Returns the previous connection or link, which the caller must close or
-    /// notify.
+    /// Checks, on behalf of a learner, that a reconnecting client's session is still valid
+    /// (`Leader.revalidateSession`). If so, the learner's link becomes the session's owner. Returns the previous owner.
+    /// The caller must close it if it is a client connection, or notify it if it is another learner's link.
     ///
     /// # Errors
     /// If the session has ended.

@@ -20,14 +20,15 @@ use crate::wire::request::CreateRequest;
 use crate::wire::response::put_header_reply;
 use crate::wire::txn::Txn;
 
-/// A local client's session that is not in the session table yet, because its createSession is pending.
+/// An *awaited* session: its client is connected to this server, but its createSession has not been applied here yet,
+/// so it is not in the session table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Awaited {
     owner: Owner,
     timeout_ms: i32,
     /// The client was active since the last report to the leader.
     touched: bool,
-    /// The session was local, and becomes local again if its upgrade is lost.
+    /// The session was local and is being upgraded. It becomes local again if the upgrade is never committed.
     was_local: bool,
 }
 
@@ -354,7 +355,7 @@ impl Pipeline {
 
     /// Stops awaiting a session because its transaction has arrived. Returns its local connection.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
-        // The session may be local again, if the leader changed before its createSession was committed.
+        // If the leader changed before the createSession was committed, the session may have become local again.
         let local = self.local.owner(session);
         self.local.remove(session);
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)

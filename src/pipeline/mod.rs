@@ -91,7 +91,8 @@ pub struct Options {
     pub emulate_353: bool,
     /// `enforceQuota`.
     pub enforce_quota: bool,
-    /// `reconfigEnabled`. A standalone server always rejects a reconfiguration; there this only changes the error code.
+    /// `reconfigEnabled`. A standalone server always rejects a reconfiguration, and this setting only determines the
+    /// error code.
     pub reconfig_enabled: bool,
     /// `closeSessionTxn.enabled`: whether a `closeSession` record lists the deleted ephemerals (ZOOKEEPER-3145).
     pub close_session_txn: bool,
@@ -100,8 +101,9 @@ pub struct Options {
     /// Maximum ACL length in bytes (`jute.maxbuffer`). No request contains a longer ACL, but expanding `auth` can
     /// produce one.
     pub acl_bytes_max: usize,
-    /// The longest transaction, in bytes. An ACL that names `auth` grows with the client's identities, but the log and Apache's followers
-    /// have to accept the transaction.
+    /// The maximum length of a transaction, in bytes. An ACL with `auth` entries grows with the client's identities, so
+    /// a transaction can be longer than its request. It must still be short enough for the log and for Apache's
+    /// followers.
     pub txn_bytes_max: usize,
     /// `minSessionTimeout`, in milliseconds.
     pub session_timeout_min_ms: i32,
@@ -221,7 +223,8 @@ pub const EXCEEDED_MAX: usize = 64;
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
 /// Maximum bytes of paths in a `closeSession` record. Apache's servers reject packets and log records longer than
-/// `jute.maxbuffer` plus its extra size (together 2 MiB by default), and then request them again forever.
+/// `jute.maxbuffer` plus its extra size (together 2 MiB by default). A server that rejects a record requests it again,
+/// and so never makes progress.
 pub const CLOSE_PATHS_BYTES_MAX: usize = 1 << 20;
 
 /// Owns the tree and the sessions, and validates and applies writes to them.
@@ -306,7 +309,7 @@ impl Pipeline {
         self.tree.view()
     }
 
-    /// The writable tree. Prefer `view`, unless the view lacks the information.
+    /// The tree itself, as opposed to a view of it. Prefer `view`, unless the view lacks the information.
     pub const fn tree(&self) -> &Tree {
         &self.tree
     }
@@ -451,8 +454,8 @@ impl Pipeline {
         container::candidates(self.tree.view(), now, self.options.container_never_used_max_ms)
     }
 
-    /// Processes a single-operation write. An undecodable request produces a transaction only if a learner waits for
-    /// one.
+    /// Processes a single-operation write. A request that cannot be decoded normally produces no transaction. If a
+    /// learner forwarded it (`is_awaited`), it produces an error transaction, because the learner waits for one.
     fn single(&mut self, now: WallTime, request: &Request<'_>, is_awaited: bool, sink: &mut Sink<'_>) -> Done {
         let state = self.session_state(request);
         let mut prep = Prep::new(self.tree.view(), &self.options, request.identities, request.session, state);
@@ -662,7 +665,7 @@ impl Pipeline {
         Done { zxid: header.zxid, err, logged: true, close: false, ended: None }
     }
 
-    /// `checkSession` and `checkGlobalSession`.
+    /// Runs the session checks for a request (Apache's `checkSession` and `checkGlobalSession`).
     fn session_state(&mut self, request: &Request<'_>) -> SessionState {
         let code = |err| match err {
             // Like Apache's leader, report an unknown session as expired.
@@ -741,8 +744,9 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
     })
 }
 
-/// If the request's first field (the path) is null, returns a copy with an empty path. Apache decodes a null path and
-/// fails later or not at all. Checks that need the difference use `Prep::is_path_null`.
+/// If the request's first field (the path) is null, returns a copy of the request with an empty path instead. This
+/// imitates Apache, which decodes a null path without error and fails later or not at all. Checks that must tell a null
+/// path from an empty one use `Prep::is_path_null`.
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())

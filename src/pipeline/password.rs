@@ -1,8 +1,9 @@
 //! Session passwords and the key they are derived from (see `session::password`).
 //!
 //! A standalone server activates a key with its first new session, and the createSession transaction carries the key.
-//! In an ensemble the leader uses a separate transaction, because followers also choose session ids and need the key
-//! first. Apache's servers apply that transaction as an error without effect.
+//! In an ensemble, the leader activates the key in a separate transaction. The reason is that followers also choose
+//! session ids, and they need the key before they do. Apache's servers treat that transaction as an error transaction,
+//! which has no effect.
 
 use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
@@ -21,8 +22,9 @@ pub(super) struct KeyOptions {
     secret: Option<Secret>,
     /// This server follows a leader that cannot use a key.
     is_suspended: bool,
-    /// This leader previously followed a leader that could not use a key. Clients received Apache's passwords for
-    /// sessions of the current generation, and no transaction records that.
+    /// This leader must withdraw the key, because it previously followed a leader that could not use one. During that
+    /// time, clients received Apache's passwords even for sessions of the current key generation, and no transaction
+    /// records this.
     has_to_withdraw: bool,
 }
 
@@ -32,13 +34,15 @@ impl Pipeline {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader can use a session key. A leader that cannot may be an Apache server.
-    /// The key is then suspended, so that clients can reconnect to Apache servers.
+    /// On a learner: records whether the leader can use a session key. If it cannot, it may be an Apache server. This
+    /// server then suspends the key and hands out Apache's passwords, so that its clients can reconnect to Apache
+    /// servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
 
-    /// A new leader can use a key even if the previous leader could not.
+    /// Ends the suspension of the key when this server becomes leader. It can use a key even if the previous leader
+    /// could not, but it must first withdraw a key that was suspended.
     pub(super) const fn resume_key(&mut self) {
         self.keys.has_to_withdraw |= self.keys.is_suspended;
         self.keys.is_suspended = false;
@@ -74,8 +78,8 @@ impl Pipeline {
         Passwords(self.session_key()).accept(session, given)
     }
 
-    /// On a learner: whether the session's password may depend on a key activation or withdrawal that has not arrived
-    /// yet.
+    /// On a learner: whether the session's password may depend on a transaction that this server has not received yet,
+    /// namely one that activates or withdraws a key.
     pub(super) fn may_leader_know_better(&self, session: SessionId) -> bool {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         is_used && generation_of(session).is_some() && !self.is_local(session)
@@ -103,7 +107,7 @@ impl Pipeline {
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
-        // Clients of these sessions may have received Apache's passwords.
+        // Skip the generations of existing sessions, whose clients may have received Apache's passwords.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
         let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
@@ -155,7 +159,7 @@ impl Pipeline {
     }
 
     /// The connections whose clients received passwords derived from the key that was just withdrawn. Local sessions
-    /// are excluded, because they exist only on this server.
+    /// are excluded: they exist only on this server, so their passwords need not work on another.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

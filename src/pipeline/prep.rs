@@ -90,7 +90,8 @@ pub(super) struct Prep<'p> {
     options: &'p Options,
     identities: &'p [Id<'static>],
     session: SessionId,
-    /// The result of `checkSession`. Computed once and reported at the points where Apache checks it.
+    /// The result of `checkSession`. It is computed once, but its error is returned only at the points where Apache
+    /// checks the session.
     session_state: SessionState,
     verdicts: Verdicts,
     /// The byte budget for the remaining ACLs of the request.
@@ -329,7 +330,8 @@ impl<'p> Prep<'p> {
         self.may(self.view.acl(znode.acl_id()), Perms::WRITE)
     }
 
-    /// Used where Apache throws on a null path. Elsewhere Apache treats null as an invalid path.
+    /// Fails with MARSHALLING_ERROR if the path was null. Only for the operations in which Apache throws an exception
+    /// on a null path. In the others, Apache treats null as an invalid path.
     const fn path_is_there(&self) -> Result<(), ErrorCode> {
         if self.is_path_null { Err(ErrorCode::MARSHALLING_ERROR) } else { Ok(()) }
     }
@@ -406,12 +408,13 @@ fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
     })
 }
 
-/// Interprets the operations of a multi as Apache's `MultiOperationRecord` and `Op` do: both flags and header determine
-/// the type. Returns `None` if Apache cannot decode them, which is a marshalling error for the whole request.
+/// Determines the type of each operation in a multi from both its header and its create flags, as Apache's
+/// `MultiOperationRecord` and `Op` do. Returns `None` if Apache cannot decode the operations, which is a marshalling
+/// error for the whole request.
 ///
-/// In an ensemble, create2 becomes create. Apache followers without ZOOKEEPER-4026 (such as 3.8.0) would drop a
-/// transaction that contains create2. The server that replies remembers the original operations
-/// ([`create2s`](crate::wire::multi::create2s)).
+/// In an ensemble, create2 becomes create, because Apache followers without the fix for ZOOKEEPER-4026 (such as 3.8.0)
+/// would drop a transaction that contains create2. The client still gets a create2 result: the server that replies
+/// remembers which operations were create2 ([`create2s`](crate::wire::multi::create2s)).
 pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Option<()> {
     for op in ops {
         match op {

@@ -2,8 +2,8 @@
 //! `DataTree.setWatches`).
 //!
 //! [`answer`] appends one complete reply frame and sets the requested watches. The read and the watch use the same
-//! version, and the caller fires a newer version's changes only afterwards. No change can be missed in between.
-//! getData, exists and getChildren allocate only to grow `out`.
+//! version, and the caller fires the changes of newer versions only afterwards. So a client cannot miss a change
+//! between its read and its watch. getData, exists and getChildren allocate only to grow `out`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -117,11 +117,12 @@ pub fn answer(
     err
 }
 
-/// A `multiRead` is rejected if its reply exceeds this size before the last operation. A 1 MB request can read a large
-/// znode 60,000 times, and the other clients of the shard wait meanwhile.
+/// A `multiRead` is rejected if its reply exceeds this size before the last operation. Without a limit, a 1 MB request
+/// could read a large znode 60,000 times while the other clients of the shard wait.
 pub const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
-/// Each child counts as this many additional bytes of a `multiRead`. Listing it takes about as long as copying them.
+/// Each listed child counts as this many additional bytes towards the limit of a `multiRead`. Listing a child takes
+/// about as long as copying that many bytes.
 const CHILD_COST: usize = 64;
 
 /// Why a read failed.
@@ -311,8 +312,10 @@ impl<'a> Answer<'a> {
 
     /// Restores the watches of a reconnecting client. A watch whose event the client missed fires immediately instead.
     ///
-    /// A rejected one-shot watch ([`Answer::watch`]) also fires. The client then reads again, and that request fails.
-    /// An event does not end a persistent watch, so a rejected persistent watch is reported as an error in the reply.
+    /// [`Answer::watch`] may reject a watch. A rejected one-shot watch fires immediately too. The client then repeats
+    /// its read to set the watch again, and receives the error from that request. This does not work for a persistent
+    /// watch, which a client does not set again after an event. A rejected persistent watch is therefore reported as an
+    /// error in the reply.
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let request = SetWatchesRequest::decode(op, body)?;
         let seen = request.relative_zxid;

@@ -1,9 +1,9 @@
 //! Turns a `reconfig` request into the transaction that changes the ensemble's membership.
 //!
-//! It is a normal write to `/zookeeper/config`, except that its zxid becomes the configuration version. The replica
-//! supplies the members and the synced servers just before ([`Pipeline::set_quorum`]) and collects the result just
-//! after ([`Pipeline::take_reconfigured`]). The checks run in the order of `PrepRequestProcessor`, which determines the
-//! error that a client sees.
+//! A `reconfig` is a normal write to `/zookeeper/config`, except that its zxid becomes the configuration version. Just
+//! before the request is processed, the replica supplies the current members and the servers that are in sync
+//! ([`Pipeline::set_quorum`]). Just after, it collects the new configuration ([`Pipeline::take_reconfigured`]). The
+//! checks run in the order of `PrepRequestProcessor`, which determines the error that a client sees.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

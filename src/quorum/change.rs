@@ -1,8 +1,8 @@
 //! Applies a `reconfig` request to a configuration, either incrementally or by replacing all members.
 //!
-//! The checks and their order follow `PrepRequestProcessor`, which fails in two ways. It rejects bad arguments, and its
-//! parser throws an uncaught exception on a malformed number, which the client sees as a marshalling error. Higher
-//! layers check for a pending change, the client's permissions and the available servers.
+//! The checks and their order follow Apache's `PrepRequestProcessor`, which fails in two ways. For most errors it
+//! reports bad arguments. For a malformed number its parser throws an uncaught exception, which the client sees as a
+//! marshalling error. Higher layers check for a pending change, the client's permissions and the available servers.
 
 use super::arithmetic::Quorums;
 use super::member::{HostPort, Member, QuorumErrorKind};
@@ -166,7 +166,7 @@ mod tests {
         assert!(changed.contains("server.2=b:1:2:observer;0.0.0.0:3\n"), "{changed}");
         // An empty change still creates a new version.
         assert!(some("", "").unwrap().ends_with("server.3=c:1:2:participant;0.0.0.0:3\nversion=100000005"));
-        // Only the last part of the key matters.
+        // Only the number after the dot matters in a key: `x.4` means `server.4`.
         assert!(some("x.4=d:1:2;9", "").unwrap().contains("server.4=d:1:2:participant"));
     }
 

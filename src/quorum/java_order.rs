@@ -1,8 +1,9 @@
 //! The iteration order of a `java.util.HashMap` with integer keys.
 //!
-//! Apache's configuration text lists members in this order: 1, 2, 3 for small ids, but 17 before 2 among three servers.
-//! Within a bucket Java uses insertion order, which depends on all lines of zoo.cfg. Here the smaller id comes first.
-//! The order is only cosmetic, because every server parses the text into a map.
+//! Apache's configuration text lists members in this order. Small ids come in ascending order, but larger ones may not:
+//! in an ensemble of three servers, 17 comes before 2. Within a hash bucket Java uses insertion order, which depends on
+//! all lines of zoo.cfg. This module puts the smaller id first instead. That difference is only cosmetic, because every
+//! server parses the text into a map.
 
 /// The initial table size.
 const TABLE_MIN: usize = 16;
@@ -16,7 +17,7 @@ fn hash(key: i64) -> usize {
     (folded ^ folded >> 16) as usize
 }
 
-/// Returns `keys` in the order of a HashMap that they were inserted into. They must be ascending and unique.
+/// Returns `keys` in the order in which a HashMap would iterate over them. The input must be ascending and unique.
 pub(super) fn java_order(keys: impl IntoIterator<Item = i64>) -> Vec<i64> {
     let keys: Vec<_> = keys.into_iter().collect();
     debug_assert!(keys.is_sorted());

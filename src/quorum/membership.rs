@@ -87,16 +87,17 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a reconfiguration created this version. The first leader gives a hand-written configuration the first
-    /// zxid of its epoch as the version (ZOOKEEPER-1783). That is not a reconfiguration, because no member changes.
-    /// Older Apache leaders do this even if `reconfigEnabled` is false.
+    /// Whether a reconfiguration created this version. Not every nonzero version comes from one: the first leader sets
+    /// the version of a hand-written configuration to the first zxid of its epoch (ZOOKEEPER-1783). That does not count
+    /// as a reconfiguration, because no member changes. Older Apache leaders do this even if `reconfigEnabled` is
+    /// false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }
 
     /// Whether `other` describes an ensemble at different addresses, as happens when data is copied or restored to
-    /// other machines. Compares the addresses of server `my_id`. If its line has a wildcard host, all other servers
-    /// must have moved.
+    /// other machines. Normally only the addresses of server `my_id` are compared. If its line has a wildcard host,
+    /// that comparison is impossible, and the result is true only if all other servers have moved.
     pub fn has_moved(&self, my_id: ServerId, other: &Self) -> bool {
         let moves = |id: &ServerId| self.members.get(id)?.has_moved(other.members.get(id)?);
         moves(&my_id).unwrap_or_else(|| {

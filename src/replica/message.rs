@@ -258,7 +258,7 @@ pub struct QueueReport {
     pub changes_in_flight: u64,
     /// Requests that a learner took from its shards in each turn.
     pub forwarded: Tally,
-    /// Synchronizations by DIFF or TRUNC in progress, at the start and end of each.
+    /// The number of DIFF or TRUNC synchronizations in progress, sampled whenever one starts or ends.
     pub diffs: Tally,
     /// Like `diffs`, for SNAP.
     pub snapshots: Tally,

@@ -1,13 +1,14 @@
 //! Disables glommio's memory barrier, which interrupts the other cores.
 //!
-//! Before each sleep glommio calls membarrier(2), which interrupts every core that runs a thread of this process and
-//! waits for it. So each executor disturbs all others whenever it becomes idle. On a virtual machine it may wait
-//! milliseconds for the host to schedule the other processor. A single write involves three such sleeps.
+//! Before each sleep, glommio calls membarrier(2). That call interrupts every core that runs a thread of this process,
+//! and waits until each has responded. So each executor disturbs all others whenever it becomes idle. On a virtual
+//! machine, the call may wait milliseconds for the host to schedule the other virtual processor. A single write
+//! involves three such sleeps.
 //!
 //! The barrier protects cross-thread wake-ups through glommio's wakers, channels and blocking calls. This crate uses
 //! none of them: other threads wake the executor through `bell.rs`, which has its own memory ordering. glommio has no
-//! option to disable the barrier, so a seccomp filter makes this one command succeed without effect. All other system
-//! calls are unaffected.
+//! option to disable the barrier. So a seccomp filter makes the membarrier command that glommio uses return success
+//! without doing anything. All other system calls are unaffected.
 //!
 //! Measured on a virtual machine on a busy host (medians of six alternating runs). With one write at a time, the filter
 //! lowers the mean from 1072 to 730 us and p90 from 2455 to 1042 us. With four at a time, it lowers p90 from 3495 to
@@ -42,8 +43,9 @@ pub(super) fn spare_others() -> io::Result<()> {
     answer_for_kernel(libc::SYS_membarrier, Some(PRIVATE_EXPEDITED), 0)
 }
 
-/// Makes `call` return `errno` without running, in this thread and the threads that it starts. If `command` is given,
-/// the first argument must match it.
+/// Installs a seccomp filter that makes the system call `call` return `errno` without being executed. The filter
+/// applies to this thread and the threads that it starts. If `command` is given, it applies only to calls with that
+/// first argument.
 ///
 /// # Errors
 /// As [`spare_others`].

@@ -1,8 +1,9 @@
 //! Wakes a thread that may be sleeping in its io_uring. The mechanism is called a doorbell, or bell for short.
 //!
-//! A bell has [`SLOTS_MAX`] slots, one per event source, stored as the bits of one word. Waking a slot sets its bit. If
-//! the owner is about to sleep (`armed`), the waker also writes to a file descriptor that the owner's ring polls. The
-//! owner arms the bell, checks the bits again, and only then sleeps:
+//! A bell has [`SLOTS_MAX`] slots, one per event source, stored as the bits of one word. To signal a slot, another
+//! thread sets its bit. If the bell's owner is asleep or about to sleep (the bell is `armed`), that thread also writes
+//! to a file descriptor that the owner's ring polls. The owner arms the bell, checks the bits again, and only then
+//! sleeps:
 //!
 //! ```text
 //!   owner                         anyone
@@ -12,7 +13,7 @@
 //! ```
 //!
 //! Both sides write first and read second, with sequential consistency, so at least one sees the other's write. No
-//! wake-up is lost, and a burst costs one system call. A spurious wake-up is harmless.
+//! wake-up is lost, and a burst of signals costs only one system call. A spurious wake-up is harmless.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};

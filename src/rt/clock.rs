@@ -1,5 +1,5 @@
-//! The monotonic clock and the wall clock for all higher layers. A read costs tens of nanoseconds, so read once per
-//! turn, not per request.
+//! The monotonic clock and the wall clock for all higher layers. Reading a clock costs tens of nanoseconds, so read it
+//! once per iteration of an event loop, not once per request.
 
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};

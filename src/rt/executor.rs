@@ -50,11 +50,13 @@ pub struct Options {
     /// How long to poll the rings before sleeping. Spinning takes a whole core, so use it only when pinned to a free
     /// one.
     pub spin: Duration,
-    /// How long a turn may last before glommio preempts the queue. The module documentation explains why it is long.
+    /// How long tasks may run without a pause (one *turn* of the executor) before glommio preempts their queue. The
+    /// module documentation explains why it is long.
     pub preempt: Duration,
-    /// The ticker's period, which bounds the delay from a wake-up that glommio loses.
+    /// The period of a timer that wakes the executor regularly. If glommio loses a wake-up, the task is delayed by at
+    /// most this long.
     pub tick: Duration,
-    /// Entries per ring. Must exceed the completions of one turn, or glommio cuts turns short.
+    /// Entries per ring. Must exceed the number of operations that complete in one turn, or glommio ends turns early.
     pub ring_depth: usize,
     /// The I/O buffer size in bytes. glommio locks three times this amount. Sockets do not use these buffers, so the
     /// default is the minimum.
@@ -64,8 +66,9 @@ pub struct Options {
     pub turn: Duration,
     /// Raised if the executor ends by a panic.
     pub alarm: Option<Alarm>,
-    /// After [`JoinHandle::join`], the executor and its thread stay idle in a pool, for the next [`spawn`] with the same
-    /// name and settings. The pool holds at most as many executors as once ran at the same time.
+    /// Whether the executor is reused. If set, the executor and its thread stay idle in a pool after
+    /// [`JoinHandle::join`], until the next [`spawn`] with the same name and settings. The pool never holds more
+    /// executors than were running at the same time.
     pub is_pooled: bool,
 }
 
@@ -413,8 +416,8 @@ pub async fn sleep(duration: Duration) {
     glommio::timer::sleep(duration).await;
 }
 
-/// Lets all other ready tasks run and lets glommio poll the rings. Takes a few microseconds: the executor sends itself
-/// a wake-up through the ring, because glommio polls only when tasks wait for a completion.
+/// Lets all other ready tasks run and lets glommio poll the rings. glommio polls only when all tasks are waiting, so
+/// this task waits for a wake-up that the executor sends to itself through the ring. That takes a few microseconds.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -429,8 +432,9 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Tracks how long a task has run since the rings were last polled. Two futures in one task can wake each other
-/// forever, so that the executor never becomes idle and never polls.
+/// Tracks how long a task has run since the rings were last polled, so that the task can yield in time. This is needed
+/// because two futures in one task can wake each other forever. The executor would then never become idle, and so never
+/// poll.
 #[derive(Debug, Default)]
 pub struct Shift {
     worked: Duration,
@@ -439,7 +443,8 @@ pub struct Shift {
 }
 
 impl Shift {
-    /// A task yields after running this long. With 1 ms, the yields cost 7 % of the pipelined writes.
+    /// A task yields after running this long. With a limit of 1 ms, the yields reduced the throughput of pipelined
+    /// writes by 7 %.
     const MAX: Duration = Duration::from_millis(8);
 
     /// Adds `duration` to the run time and yields if that reaches the limit. Returns whether it yielded.
@@ -496,7 +501,8 @@ const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
 thread_local! {
-    /// `ManuallyDrop`: after a panic the reactor is gone when thread locals are dropped, and glommio's handles would abort.
+    /// `ManuallyDrop` is needed after a panic. glommio's reactor is then gone before the thread locals are dropped, and
+    /// dropping glommio's handles without it would abort the process.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
 }
 
@@ -508,7 +514,8 @@ pub(crate) struct Local {
     yielding: RefCell<Vec<Waker>>,
     /// Counts the wake-ups of [`YIELD_SLOT`].
     turn: Cell<u64>,
-    /// Counts the bell wake-ups that came through the ring.
+    /// Counts the wake-ups by the bell that arrived through the ring. If this count changes, the rings have been
+    /// polled.
     looks: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
     next_task: Cell<u64>,

@@ -32,7 +32,7 @@ pub enum FaultKind {
     Hang,
 }
 
-/// The duration of a hang. It is as long as a device reset, but shorter than an ensemble's timeout for a member.
+/// The duration of a hang. It is as long as a device reset, but too short for the ensemble to consider the member dead.
 const HANG: Duration = Duration::from_secs(4);
 
 impl FromStr for Fault {

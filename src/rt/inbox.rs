@@ -5,8 +5,9 @@
 //! triggers a wake-up only if the receiver is about to wait. So a batch costs one wake-up, or none if the receiver is
 //! busy.
 //!
-//! The first wait binds the receiver to its owner: an executor's task ([`Receiver::recv_many`]), a plain thread
-//! ([`Receiver::recv_many_blocking`]), or a thread that sleeps in a ring ([`Receiver::attach_doorbell`]).
+//! The first wait determines how senders wake the receiver from then on. The receiver can be an executor's task
+//! ([`Receiver::recv_many`]), a plain thread ([`Receiver::recv_many_blocking`]), or a thread that sleeps in an io_uring
+//! ([`Receiver::attach_doorbell`]).
 //!
 //! A full inbox applies back-pressure: [`Sender::try_send`] returns the message, [`Sender::send`] suspends the task,
 //! and [`Sender::send_blocking`] blocks the thread. All waiting tasks are woken when the receiver takes a message.
@@ -67,12 +68,13 @@ pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 
 /// State that both sides share in addition to the queue.
 struct Shared {
-    /// The receiver is about to wait, so the next sender must wake it. Set before the receiver's last check of the
-    /// queue. The queue's lock ensures that one side sees the other.
+    /// The receiver is about to wait, so the next sender must wake it. The receiver sets this before its last check of
+    /// the queue. The queue's lock ensures that either the receiver sees the new message or the sender sees this flag.
     waiting: AtomicBool,
     owner: OnceLock<Owner>,
     senders: AtomicUsize,
-    /// A task is waiting for space. Like `waiting`, the flag is set before the last attempt.
+    /// A sending task is waiting for space. The task sets this before its last attempt to send, for the same reason as
+    /// with `waiting`.
     room_wanted: AtomicBool,
     room: Mutex<Vec<Arc<Bell>>>,
     /// The inbox accepts no more messages.
@@ -164,8 +166,8 @@ impl<T: Send> Sender<T> {
     /// Like [`Sender::send`], but does not wake the receiver. The caller must call [`Sender::wake`] soon. A running
     /// receiver gets the message as usual.
     ///
-    /// Waking a sleeping core costs the sender 20 us on a virtual machine. Deferring it lets responses to waiting
-    /// clients go first.
+    /// Waking a sleeping core costs the sender 20 us on a virtual machine. By deferring the wake-up, the sender can
+    /// first respond to waiting clients.
     pub async fn send_without_waking(&self, message: T) -> Result<(), SendError<T>> {
         match self.put(message) {
             Ok(()) => Ok(()),
@@ -381,8 +383,8 @@ impl<T: Send> Receiver<T> {
                 return Err(Closed);
             }
             if is_over {
-                // The inbox may have closed before `waiting` was set, without a wake-up. A receiver that now sleeps in
-                // its ring would never notice.
+                // If the inbox closed before `waiting` was set, no wake-up was sent. Send one now, or a receiver that
+                // goes to sleep in its ring would never notice the close.
                 self.shared.wake_receiver();
             }
             break;

@@ -67,8 +67,8 @@ fn entries(folder: &Path) -> Option<Vec<PathBuf>> {
     fs::read_dir(folder).ok()?.map(|entry| entry.map(|entry| entry.path()).ok()).collect()
 }
 
-/// The most frequent interrupt in `which`, or `None` if none has fired. A controller's other interrupts are for
-/// configuration.
+/// The interrupt among `which` that has fired most often, or `None` if none has fired. That one signals I/O
+/// completions; a controller's other interrupts only signal configuration changes.
 fn busiest(interrupts: &str, which: &[u32]) -> Option<u32> {
     let counted = interrupts.lines().filter_map(|line| {
         let (number, counts) = line.split_once(':')?;

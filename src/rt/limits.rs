@@ -70,8 +70,8 @@ pub fn cores() -> io::Result<Vec<usize>> {
     Ok((0..libc::CPU_SETSIZE as usize).filter(|&core| unsafe { libc::CPU_ISSET(core, &set) }).collect())
 }
 
-/// Spawns a thread, pinned to `core` if given. Otherwise it runs on any core of the process with the default time
-/// slice, even if the caller is pinned. Fails if `core` is not available.
+/// Spawns a thread, pinned to `core` if given. Without `core`, the thread may run on any core of the process and has
+/// the default time slice, even if the caller is pinned. Fails if `core` is not available.
 pub fn spawn_thread<T: Send + 'static>(
     name: &str,
     core: Option<usize>,

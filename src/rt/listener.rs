@@ -118,8 +118,9 @@ impl Listener {
         Self::try_bind(addr, backlog, false).map_err(|source| BindError::new(addr, source))
     }
 
-    /// Opens `addr` on this listener's port, to move between a wildcard address and a specific one. Closing this
-    /// listener first would leave no open port if the new bind failed.
+    /// Opens a second listener at `addr` on this listener's port, while this one stays open. This allows switching
+    /// between a wildcard address and a specific one. Closing this listener first would leave no open port if the new
+    /// bind failed.
     pub fn bind_beside(&self, addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
         // Both sockets need SO_REUSEPORT, but only for the bind: a second server must find the port in use.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
@@ -216,8 +217,9 @@ impl PortReservation {
 
 /// Waits until the unconnected socket `fd` is readable. For a listener, that means a connection is pending.
 ///
-/// glommio has no public API for this. But its stream arms a poll when it adopts a descriptor, and receives only after
-/// the poll completes. On a listener the receive then fails, which signals readiness. `fd` is closed with the stream.
+/// glommio has no public API for this, so `fd` is wrapped in a glommio stream. The stream arms a poll when it adopts a
+/// descriptor, and tries to receive only after the poll completes. On a listener that receive fails, and the failure
+/// shows that the socket is readable. `fd` is closed with the stream.
 async fn readable(fd: OwnedFd) {
     // SAFETY: the descriptor is open, and the stream becomes its only owner.
     let mut stream = unsafe { TcpStream::from_raw_fd(fd.into_raw_fd()) };

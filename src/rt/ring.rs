@@ -3,14 +3,15 @@
 //! One thread owns the ring and sleeps in [`Disk::wait`]. It wakes when an operation completes or a message arrives in
 //! its inbox. For messages, the ring polls an eventfd (the [`Doorbell`]).
 //!
-//! **Durable writes** ([`Durability`]) depend on the device. If it can write through its cache (FUA, or no volatile
-//! cache: most NVMe), the write uses RWF_DSYNC: one command, one completion. On other devices the kernel completes such
-//! a write in a per-core worker thread, which is delayed on a busy core. There the log thread calls fdatasync itself
-//! after the write.
+//! **Durable writes** ([`Durability`]) depend on the device. Most NVMe devices can write through their cache, because
+//! they support FUA (force unit access) or have no volatile cache. There the write uses RWF_DSYNC, which takes one
+//! command and one completion. On other devices, the kernel completes an RWF_DSYNC write in a per-core worker thread,
+//! which is delayed on a busy core. So on those devices the log thread calls fdatasync itself after the write.
 //!
-//! The table shows medians in µs for overwriting 4 KiB, one write at a time (2 cores, virtio-blk with a volatile cache
-//! and no FUA, ext4). "Idle" is 800 writes per method with real-time priority. "Busy" is 600 per method, interleaved,
-//! next to two CPU-bound threads and unrelated builds.
+//! The table shows the median time in µs to overwrite 4 KiB, one write at a time (2 cores, virtio-blk with a volatile
+//! cache and no FUA, ext4). The "idle" column measures 800 writes per method, with real-time priority. The "busy"
+//! column measures 600 writes per method, with the methods interleaved, while two CPU-bound threads and unrelated
+//! builds were running.
 //!
 //! | | idle | busy |
 //! |---|---|---|
@@ -22,25 +23,27 @@
 //! | pwrite, fdatasync, no ring | 91 - 111 | 125 |
 //! | ring: write alone | 62 | 64 |
 //!
-//! So on these devices a short durable write bypasses the ring. Blocking does no harm: new records join the next write
-//! anyway, and background work (a snapshot slice, a new segment) can be collected later. A system call also completes
-//! on the caller's core, while a ring write completes in a worker thread on the interrupt's core.
+//! So on devices that cannot write through, a short durable write bypasses the ring and uses blocking system calls.
+//! Blocking does no harm: records that arrive meanwhile must wait for the next write anyway. The completions of
+//! background work (a snapshot slice, a new segment) can be collected later. A system call also has the advantage that
+//! it completes on the caller's core. A ring write completes in a worker thread on the core that handles the interrupt.
 //!
-//! Writes longer than `CALL_LEN_MAX` use the ring, so that the log can compute the next frame's CRCs meanwhile. That
-//! takes 20 us for 100 KiB, but 200 us for 1 MiB, whose write takes 600 us.
+//! Writes longer than `CALL_LEN_MAX` use the ring, so that the log can compute the next frame's CRCs meanwhile. This
+//! pays off only for long writes: the CRCs of 100 KiB take 20 us, but those of 1 MiB take 200 us, compared with 600 us
+//! for writing it.
 //!
 //! An fsync through the ring runs in a worker thread and costs two thread switches. That suits a background sync
-//! ([`Operation::Sync`]), but not a commit. Registered buffers and files are not used: the gain is below the noise, and
-//! `storage` could not use its own buffers. A durable write into blocks that were only reserved takes 140 to 260 µs, so
-//! `storage` writes its segments in advance.
+//! ([`Operation::Sync`]), but not a commit. io_uring's registered buffers and files are not used: the gain is smaller
+//! than the measurement noise, and `storage` could no longer use its own buffers. A durable write into blocks that were
+//! reserved but never written is slower (140 to 260 µs), so `storage` writes its segments in advance.
 //!
 //! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. The
 //! durability guarantees are the same. Data from a previous process is still read from the device, not from the page
 //! cache: see `drop_cache`.
 //!
 //! **Two folders.** If snapshots are kept apart from the log ([`Options::snapshot_folder`]), a file's name determines
-//! its folder ([`is_beside_snapshots`]). Each folder has its own lock, test block and durability method. A file in the
-//! wrong folder is an error, because ignoring it would lose its data.
+//! its folder ([`is_beside_snapshots`]). Each folder is locked and tested separately at startup, and has its own
+//! durability method. A file in the wrong folder is an error, because ignoring it would lose its data.
 //!
 //! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. The blocks stay in `under_way`
 //! until they complete, and dropping the ring waits for all of them.
@@ -94,7 +97,8 @@ pub struct Ring {
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     under_way: [Option<UnderWay>; UNDER_WAY_MAX],
-    /// Completed writes that still need a sync: their file and their index in the completions being collected.
+    /// Completed writes that still need a sync. Each element holds the write's file, and the write's index in the list
+    /// of completions that is being collected.
     unsynced: Vec<(FileId, usize)>,
     /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
@@ -195,8 +199,8 @@ impl Ring {
         Ok(this)
     }
 
-    /// With two folders, fails if a file is in the wrong one. Recovery would miss that file, and a server that forgets
-    /// its epochs could make conflicting promises.
+    /// If there are two folders, fails if a file is in the wrong one. Recovery would miss that file. If it holds the
+    /// epochs, the server could then accept a second leader for an epoch that it has already accepted.
     fn check_names(&self, folder: usize) -> Result<(), OpenError> {
         let [log, snapshots] = &self.folders[..] else { return Ok(()) };
         let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };
@@ -218,7 +222,8 @@ impl Ring {
         Err(OpenError::Misplaced { files, folder: here.path.clone(), target: there.path.clone() })
     }
 
-    /// Whether files bypass the page cache. If not, writes are as durable but slower, and use memory twice.
+    /// Whether files bypass the page cache. If not, writes are equally durable but slower, and their data also takes
+    /// memory in the page cache.
     pub fn is_direct(&self) -> bool {
         self.folders.iter().all(|folder| folder.direct)
     }
@@ -418,8 +423,8 @@ impl Ring {
                 let result = match usize::try_from(result) {
                     Ok(written) if written == block.len() => Ok(()),
                     Ok(written) => {
-                        // A short write usually means a full disk, but only writing the rest returns that error.
-                        // RWF_DSYNC does not cover the rest, so it needs a sync.
+                        // A short write usually means a full disk, but the kernel reports that error only when the rest
+                        // is written. The rest is written without RWF_DSYNC, so it needs a sync.
                         sync |= durable;
                         target.write_all_at(&block.bytes()[written..], offset + written as u64)
                     }

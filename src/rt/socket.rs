@@ -5,8 +5,9 @@
 //! kernel's buffer is full. Reads and writes are independent: a task that waits for requests does not block a task that
 //! writes responses.
 //!
-//! glommio's stream does the polling. It calls recv(2) first, and arms the next poll immediately after a partial read.
-//! So a read costs one system call, plus one entry in a ring submission that happens anyway.
+//! glommio's stream does the polling. It calls recv(2) first, and arms the next poll as soon as a read does not fill
+//! the buffer. So a read costs one system call, plus one ring entry. That entry adds no system call, because the
+//! executor submits its ring anyway.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -75,7 +76,8 @@ impl Stream {
     }
 
     /// Makes the kernel close the connection if the peer acknowledges nothing for `limit`. An idle connection is probed
-    /// every quarter of `limit`. The kernel of a stopped process still acknowledges.
+    /// every quarter of `limit`. This does not detect a peer process that is merely stopped, because its kernel still
+    /// acknowledges.
     pub fn watch_peer(&self, limit: Duration) {
         let probe = (limit / 4).max(Duration::from_secs(1));
         let fd = self.fd();

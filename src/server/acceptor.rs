@@ -36,7 +36,7 @@ const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The timeout that applies while no port has to be retried.
+/// The timeout for waiting on an address change while no port has to be retried.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// This server's client addresses, from its line in the configuration. `None` keeps the current address.
@@ -83,8 +83,8 @@ impl Doorman {
         spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
     }
 
-    /// Applies address changes until `places` is closed. Retries a port that cannot be opened until a later change
-    /// replaces it.
+    /// Applies address changes until `places` is closed. If a port cannot be opened, keeps retrying until it opens or a
+    /// later change replaces its address.
     pub(super) async fn stay(mut self, mut places: Receiver<ClientPlaces>) {
         let (mut client, mut secure_client) = (None, None);
         let mut told = Vec::new();
@@ -120,9 +120,9 @@ impl Doorman {
         }
     }
 
-    /// Moves an existing port. This never adds a port, because TLS needs more settings than an address. The old port
-    /// stays open until the new one is open, so that a wrong address in a reconfiguration cannot lock out this server's
-    /// clients.
+    /// Moves an existing port to a new address. This never adds a port, because a TLS port needs more settings than
+    /// just an address. The old port stays open until the new one is open, so that a wrong address in a reconfiguration
+    /// cannot lock out this server's clients.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
@@ -190,14 +190,15 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Maximum number of open files after accepting a client. At least three quarters of the process's limit.
+    /// A client is accepted only if the number of open files then stays within this limit. The limit is at least three
+    /// quarters of the process's limit.
     fn files_with_clients(&self) -> u64 {
         self.files - FILES_RESERVED.min(self.files / 4)
     }
 }
 
-/// Guard for a counted connection that has not reached its shard. Undoes the count if the task is dropped because the
-/// port moves.
+/// Guard for a connection that is already counted but has not reached its shard. When a port moves, its accepting task
+/// is dropped, and this guard then removes the connection from the counts.
 struct Counted<'a> {
     shared: &'a SharedCounts,
     shard: u8,

@@ -1,8 +1,9 @@
 //! Buffers a stream in an anonymous file when it is produced faster than it is received.
 //!
-//! While a snapshot holds its version of the tree, overwritten data stays in memory. The version must therefore be
-//! released soon, but a learner may need minutes to receive it. A fast learner never needs the file. If the file system
-//! lacks anonymous files or free space, the stream is produced at the learner's pace.
+//! A snapshot holds a version of the tree, which keeps data in memory even after that data is overwritten. The version
+//! must therefore be released soon, but a learner may need minutes to receive the snapshot. So the unsent part goes to
+//! a file. A fast learner never needs the file. If the file system lacks anonymous files or free space, the stream is
+//! produced at the learner's pace.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,10 @@
 //! Warns about a slow disk (`fsync.warningthresholdms`), even while an operation hangs.
 //!
-//! The log thread may be blocked in a system call for minutes and cannot log. So it stores when each disk operation began ([`DiskWatch`]),
-//! and the replica checks this at every tick ([`HangWatch`]). The log thread itself reports operations that have ended
-//! ([`SlowOperations`]). Only the replica counts them for `zk_fsync_threshold_exceed_count`. Operations that overlap in time count
-//! once, because one stall of the disk delays all of them.
+//! The log thread may be blocked in a system call for minutes, and cannot print a warning meanwhile. So it stores when
+//! each disk operation began ([`DiskWatch`]), and the replica checks this time at every tick ([`HangWatch`]). The log
+//! thread itself warns about slow operations that have ended ([`SlowOperations`]). Only the replica counts slow
+//! operations for `zk_fsync_threshold_exceed_count`. Operations that overlap in time count once, because one stall of
+//! the disk delays all of them.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,14 +32,15 @@ impl DiskWatch {
     }
 }
 
-/// The replica's side: looks for operations that do not end, and decides which operations count.
+/// Runs on the replica's thread. It detects disk operations that hang, and decides which slow operations count in the
+/// metric.
 #[derive(Debug)]
 pub(super) struct HangWatch {
     threshold: Duration,
     /// The start time of the last operation that caused a warning, and the duration at which it causes the next
     /// warning.
     told: Option<(u64, Duration)>,
-    /// Operations that began before this instant belong to a stall that was counted.
+    /// Operations that began before this instant belong to a stall that was already counted.
     counted_until: Instant,
 }
 
@@ -76,13 +78,14 @@ impl HangWatch {
     }
 }
 
-/// The log thread's side: operations that have ended and took too long.
+/// Runs on the log thread. It warns about disk operations that have ended and took too long.
 #[derive(Debug)]
 pub(super) struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The last slow step, unless a slow write explains it.
+    /// The time span of the log core's last slow step. It is cleared when a slow write is reported, because that write
+    /// explains the delay.
     step: Option<Range<Instant>>,
 }
 
@@ -125,8 +128,8 @@ impl SlowOperations {
         }
     }
 
-    /// Called when no write is in progress. Returns the time span of any other slow operation, such as creating a
-    /// segment, saving epochs or renaming files.
+    /// Called when no write is in progress. Returns the time span of a slow operation that was not a write, such as
+    /// creating a segment, saving epochs or renaming files.
     pub(super) fn settled(&mut self) -> Option<Range<Instant>> {
         let span = self.step.take()?;
         if let Some(unsaid) = self.take_warning() {
@@ -200,7 +203,8 @@ mod tests {
         assert!(hangs.note_slow(ended..ended + 30 * MS), "the next one was not");
     }
 
-    /// A step blocks while an earlier write is in flight. The replica can see either of them first.
+    /// A step of the log core blocks while an earlier write is still in flight. The replica may notice either operation
+    /// first.
     #[test]
     fn operations_that_share_a_stall_count_once_in_any_order() {
         let (write, step) = (Instant(5_000_000), Instant(5_000_300));

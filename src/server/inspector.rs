@@ -36,8 +36,8 @@ impl Inspector {
         Self { shard, shared }
     }
 
-    /// Collects the data that the four-letter command `word` needs, and performs its side effect (`srst`, `crst`).
-    /// The whitelist does not apply, and the server answers in every role, also during an election.
+    /// Collects the data that the four-letter command `word` needs. For `srst` and `crst`, also resets the statistics.
+    /// The whitelist does not apply, and the server answers in every role, even during an election.
     ///
     /// Each call costs the shards some work, so the caller must limit its rate.
     ///

@@ -1,8 +1,8 @@
 //! Bulk transfers to a learner: ranges of the log, and snapshots of the leader's state.
 //!
 //! Each stream has its own thread, because neither the log core nor the replica may block on it. The number of threads
-//! is limited, and a slow learner can hold one for a long time. So observers and servers outside the configuration may
-//! use only some of them.
+//! is limited, and a slow learner can hold one for a long time. So some threads are reserved for voters: observers and
+//! servers outside the configuration cannot use them.
 
 use std::cell::Cell;
 use std::io;
@@ -39,8 +39,8 @@ const fn streams_max(rank: LearnerRank) -> usize {
     }
 }
 
-/// Starts a stream. Returns `None` if too many are running, and the caller retries later. Fails if no thread can be
-/// started.
+/// Starts a stream. Returns `None` if too many streams are running; the caller then retries later. Fails if no thread
+/// can be started.
 pub(super) type Start = Box<dyn FnMut() -> io::Result<Option<LearnerStream>>>;
 
 /// Starts streams.
@@ -54,14 +54,14 @@ impl LearnerStreams {
         Self { log_folder, count: Rc::default() }
     }
 
-    /// The durable records after `after` up to `through`, as packets.
+    /// Streams the durable records whose zxids are greater than `after` and at most `through`, as packets.
     pub(super) fn log(&self, rank: LearnerRank, after: Zxid, through: Zxid) -> Start {
         let folder = self.log_folder.clone();
         self.stream(rank, "zoo-log-reader", move |pieces| send_log(folder, after, through, pieces))
     }
 
-    /// A snapshot. Its version of the tree is held until it is fully serialized; data overwritten meanwhile stays in
-    /// memory.
+    /// Streams a snapshot. The stream holds its version of the tree until that version is fully serialized. Data that
+    /// is overwritten meanwhile stays in memory.
     pub(super) fn state(&self, rank: LearnerRank, state: SnapWriter) -> Start {
         let folder = self.log_folder.clone();
         self.stream(rank, "zoo-state", move |pieces| send_state(&folder, state, pieces))
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
     use crate::rt::executor::{self, spawn};
 
-    /// Each stream takes one of the executor's 64 inboxes. Exceeding them used to abort the process.
+    /// Each stream takes one of the executor's 64 inboxes. Starting more streams than that used to abort the process.
     #[test]
     fn only_so_many_are_made_at_a_time() {
         let executor = spawn("learner-streams", None, executor::Options::default(), || async {

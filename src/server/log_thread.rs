@@ -21,8 +21,9 @@ use super::options::ConfigStore;
 /// Maximum number of commands taken from the inbox at a time.
 const INBOX_TAKE_MAX: usize = 64;
 
-/// Minimum sleep between the slices of a snapshot or purge, unless there is a batch to write. Threads on the same core
-/// can meanwhile acknowledge durable writes to clients, and the device has time for the log.
+/// Minimum sleep between two slices of background work (a snapshot or a purge), unless there is a batch to write.
+/// During the sleep, threads on the same core can acknowledge durable writes to clients, and the disk is free for log
+/// writes.
 const SLICE_PAUSE: Duration = Duration::from_micros(100);
 
 /// Why the thread ended.
@@ -50,7 +51,7 @@ pub(super) fn run(
     let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut completions = Vec::new();
     loop {
-        // After this call, the next command wakes the thread. If the replica exited without a command, exit at once.
+        // After this call, the next command wakes this thread. An error means that the replica is gone: exit at once.
         let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {
@@ -85,7 +86,7 @@ pub(super) fn run(
         for completion in completions.drain(..) {
             core.complete(completion);
         }
-        // Only a step reports a truncation, never a completion.
+        // Truncations need no handling here: only `step` reports them, never `complete`.
         if let ControlFlow::Break(Interruption::Ended(ended)) = reporter.forward(&mut core) {
             return ended;
         }
@@ -94,7 +95,7 @@ pub(super) fn run(
         {
             reporter.send(LogMessage::SlowDisk(span));
         }
-        // Do not pause if a batch arrived meanwhile: its wake-up has already been sent.
+        // Do not pause if a batch arrived meanwhile: its wake-up was already sent and would not end the pause.
         if core.is_quiet()
             && inbox.is_empty()
             && let Some(rest) = core.rest()

@@ -53,14 +53,16 @@ const DOORMAN_INBOX_MAX: usize = 64;
 /// Capacity of the log's inbox. It must never fill up: the log blocks on the replica, so the replica must not block on
 /// the log.
 ///
-/// While the disk hangs, a follower appends one batch per turn, as does a leader whose followers form a quorum. Each
-/// batch uses at least one block of the granted space, which never exceeds two segments. Few other commands can be
-/// pending. Unused capacity takes no memory.
+/// The capacity covers the worst case, a hanging disk. A follower then keeps appending one batch per turn, and so does
+/// a leader whose followers form a quorum without it. Each batch uses at least one block of the space that the log has
+/// granted, and that space never exceeds two segments. So the number of blocks in two segments bounds the number of
+/// batches. Few other commands can be pending. Unused capacity takes no memory.
 const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 
 /// Scheduler time slices for threads that share a core. A woken thread with a shorter slice runs at once, without
-/// waiting for the current thread to sleep. The log comes first, because everything else waits for the disk. The shard
-/// is next, because its client is waiting. The replica is last, because it has already notified both.
+/// waiting for the current thread to sleep. So the slices act as priorities. The log comes first, because everything
+/// else waits for the disk. The shard is next, because its client is waiting. The replica is last, because it has
+/// already passed its work to the log and the shard.
 const LOG_TURN: Duration = limits::TURN_MIN;
 const SHARD_TURN: Duration = Duration::from_micros(200);
 const REPLICA_TURN: Duration = Duration::from_micros(300);
@@ -154,8 +156,9 @@ fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 
     Ok((doors, addresses))
 }
 
-/// Builds the in-memory history for learners from the newest records. The first record's predecessor is unknown, so
-/// that record only provides the base zxid.
+/// Builds the in-memory history, which the leader uses to synchronize learners, from the newest log records. The zxid
+/// before the first record is unknown. So that record is not stored, and its zxid becomes the point after which the
+/// history starts.
 fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
     match records.first() {
         Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
@@ -356,7 +359,7 @@ fn spawn_executors(
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
             let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
             match replica {
-                // A separate task would be dropped when this shard exits, before it has notified the other shards.
+                // In its own task, the replica would be dropped when this shard exits, before it notified the others.
                 Some(replica) => drop(zip(replica(), shard).await),
                 None => shard.await,
             }

@@ -145,8 +145,9 @@ pub trait ConfigStore: fmt::Debug + Send + Sync {
     /// Durably saves the committed configuration and a newer proposed one, if any.
     ///
     /// # Errors
-    /// A message for the operator that says what could not be written and why. The server does not acknowledge the
-    /// configuration, leaves the quorum and retries. Apache ZooKeeper continues instead.
+    /// A message for the operator that says what could not be written and why. After an error, the server does not
+    /// acknowledge the configuration. It leaves the quorum and retries, whereas Apache ZooKeeper continues despite the
+    /// error.
     fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String>;
 }
 
@@ -279,11 +280,11 @@ pub struct Cores {
 pub struct ShardOptions {
     /// Maximum request size in bytes (`jute.maxbuffer`).
     pub frame_bytes_max: usize,
-    /// Bytes of requests per shard that may wait for the disk. Beyond it the shard stops reading from connections that
-    /// would add more.
+    /// Bytes of requests per shard that may wait for the disk. Beyond this limit, the shard stops reading from
+    /// connections that would add more.
     pub queued_bytes_max: usize,
-    /// Maximum bytes of unsent responses and events per shard. Beyond it the connection with the largest backlog is
-    /// closed, unless the other shards have enough unused budget.
+    /// Maximum bytes of unsent responses and events per shard. Beyond this limit, the connection with the largest
+    /// backlog is closed, unless the other shards have enough unused budget.
     pub held_bytes_max: usize,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,

@@ -50,7 +50,7 @@ pub enum TakeoverError {
 /// The result of comparing both folders.
 #[derive(Clone, Copy, Debug)]
 pub struct Judged {
-    /// Which folder to use. A decision for ours is already saved in `origin`.
+    /// Which folder to use. If the decision is for our folder, it is already saved in the `origin` file.
     pub decision: Decision,
     /// The summary of Apache's folder.
     pub apache: Standing,
@@ -92,7 +92,8 @@ impl ApacheFolders {
     }
 }
 
-/// Decides which folder to use. Returns `None` if Apache's has no data. With `wants_end`, always reads [`Judged::own`].
+/// Decides whether to use our folder or Apache's. Returns `None` if Apache's folder has no data. With `wants_end`,
+/// reads [`Judged::own`] even if the decision does not need it.
 ///
 /// # Errors
 /// If either folder cannot be read.
@@ -172,14 +173,15 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     Ok(())
 }
 
-/// A standalone server refuses a corrupted log. A member can receive the missing part from the leader.
+/// The options for reading Apache's folder. A standalone server refuses a corrupted log. An ensemble member stops
+/// before the damage, because it can receive the missing part from the leader.
 pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
     let damage = if options.ensemble.is_some() { Damage::StopBefore } else { Damage::Refuse };
     folder::Options { tree: options.tree, damage, trusts_empty }
 }
 
-/// Exports our folder in Apache's formats. `finish` moves the new files into the place of `old`, then `origin` is
-/// updated.
+/// Exports our folder in Apache's formats. The callback `finish` must replace the folders in `old` with the new files.
+/// Afterwards the export is recorded in the `origin` file.
 ///
 /// # Errors
 /// If our folder is in use or damaged, or the new files cannot be written.

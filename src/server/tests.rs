@@ -301,7 +301,7 @@ fn the_operator_is_told_how_long_everything_took() {
         assert!(p50 <= p99 && p99 <= p999 && p999 <= max, "{name}: {p50} {p99} {p999} {max}");
         assert!(told[&format!("{name}_avg")] <= max, "{name}");
     }
-    // All figures share one measurement: Apache's metrics and `srvr` report the sum over the operations.
+    // Each request is measured once, so Apache's metrics and `srvr` must match the per-operation metrics combined.
     let longest = |names: &[&str]| names.iter().filter_map(|name| count(name)).fold(0.0, f64::max);
     let [reads_max, writes_max] = ["max_readlatency", "max_updatelatency"].map(|name| count(name).expect("told"));
     let of_reads = longest(&["op_getData_latency_max", "op_exists_latency_max", "op_ping_latency_max"]);
@@ -362,8 +362,8 @@ fn watched(folder: &std::path::Path) -> Options {
     options
 }
 
-/// Only one request at a time may wait for the disk. So each write is logged alone, and all are answered in order.
-/// Reads that can be answered at once continue.
+/// With this limit, only one request at a time may wait for the disk. So each write is logged in a batch of its own,
+/// and all writes are answered in order. Reads that need not wait for a write are still served.
 #[test]
 fn what_waits_for_the_disk_is_bounded_over_all_connections() {
     const CLIENTS: usize = 4;
@@ -576,8 +576,8 @@ fn long_requests_of_one_client_let_the_others_in() {
     server.stop();
 }
 
-/// The same test, with the slow reads queued after a write. If the shard answered all queued reads as soon as the write
-/// completes, they would starve other clients. The reads see earlier writes, but no later ones.
+/// Like the previous test, but the slow reads follow a pending write. If the shard answered all of these reads as soon
+/// as the write completes, they would starve other clients. Each read must see the earlier writes, but no later ones.
 #[test]
 fn long_requests_behind_writes_have_their_turn_and_their_order() {
     const ROUNDS: i32 = 50;
@@ -642,8 +642,8 @@ fn a_client_that_never_stops_sending_lets_the_others_in() {
     flooding.join().expect("it ends with the server");
 }
 
-/// As above, but the reads wait for writes that complete together. The server creates no more responses than a client
-/// may leave unread.
+/// Clients queue reads after writes that complete together. The server must not produce more responses at once than a
+/// client is allowed to leave unread.
 #[test]
 fn answers_behind_writes_are_made_as_they_are_taken() {
     const DATA: usize = 1_000_000;

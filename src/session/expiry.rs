@@ -1,8 +1,9 @@
 //! Session expiry in buckets of one tick (Apache's `ExpiryQueue`). Deadlines are rounded up to the end of a bucket,
 //! which adds up to a tick of grace. Sessions expire one bucket at a time.
 //!
-//! A touch only records the new deadline in the session. The session moves when its old bucket is due. If the deadline
-//! becomes earlier, the session moves at once and leaves a stale entry, which the session's `filed` field identifies.
+//! A touch only records the new deadline in the session. The session moves to its new bucket later, when the old bucket
+//! is due. If the deadline becomes earlier, the session is added to the earlier bucket at once, and its entry in the
+//! old bucket becomes stale. An entry is stale if its bucket differs from the session's `filed` field.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -9,9 +9,9 @@
 //! sessions and report client activity to the leader (`LearnerSessionTracker`). The leader's table includes uncommitted
 //! changes. A [journal](Sessions::committed) can undo them when the leader steps down.
 //!
-//! Closing a session with very many ephemerals takes several transactions. The first one sets its timeout to
-//! [`ENDING_MS`], also in the log and in snapshots. Such a session stays closing, and expires at once after a restart
-//! or under the next leader.
+//! Closing a session with very many ephemerals takes several transactions. The first one sets the session's timeout to
+//! [`ENDING_MS`], and the log and snapshots store that value. Such a session never becomes live again. If a restart or
+//! a leader change interrupts the close, the session expires at once.
 
 mod expiry;
 mod journal;
@@ -35,12 +35,12 @@ use crate::time::{Instant, WallTime};
 pub struct Owner(pub u64);
 
 impl Owner {
-    /// Marks learner links. A client connection has a nonzero generation in bits 32 to 55. These bits are zero for
-    /// links, so the two never collide.
+    /// The bits that mark an owner as the link to a learner instead of a client connection. The two cannot be confused:
+    /// bits 32 to 55 are zero for a link, but hold a nonzero generation number for a client connection.
     const LEARNER: u64 = 0xFF << 56;
 
-    /// Marks a queued request whose session has moved. The request fails even if the session moves back before it is
-    /// processed. No connection has this value, because none has slot 2^32 - 1.
+    /// Replaces the owner of a queued request when its session moves. The request then fails, even if the session moves
+    /// back before the request is processed. No real connection has this value, because none has slot 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
     /// Marks a request that the learner was not allowed to forward. It is rejected as if its session had moved, even if
@@ -85,10 +85,12 @@ struct Session {
     filed: u64,
 }
 
-/// Maximum sessions per report. The packet must fit every leader's limit; Apache's allows 170,000.
+/// The maximum number of touched sessions in one report to the leader. The report must fit the packet size limit of any
+/// leader. Apache's limit allows 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// Marks a session that is in no bucket. It sorts before all buckets, so rescheduling never queues the session.
+/// The `filed` value of a session that is in no bucket. Rescheduling queues a session only if its new bucket is earlier
+/// than `filed`. No bucket is earlier than this value, so such a session is never queued.
 const UNFILED: u64 = 0;
 
 /// One session in the output of `dump`.
@@ -106,7 +108,8 @@ pub struct SessionInfo {
     pub closing: bool,
 }
 
-/// The timeout that marks a partly closed session. No client is granted it, because its session would expire at once.
+/// The timeout value that marks a partly closed session. A client never gets this timeout, because its session would
+/// expire at once.
 pub const ENDING_MS: i32 = 0;
 
 /// All sessions of the node.
@@ -138,8 +141,8 @@ pub enum Duty {
 /// Apache's `ephemeralOwner` value for container znodes. It is never used as a session id.
 const CONTAINER_OWNER: i64 = i64::MIN;
 
-/// The first session id of a server that starts now: its own id in the top byte, the time below, zeros at the end
-/// (Apache's `SessionTrackerImpl.initializeNextSessionId`, ZOOKEEPER-1622).
+/// The first session id of a server that starts now. The id has the server's id in the top byte, then the time, then
+/// zeros (Apache's `SessionTrackerImpl.initializeNextSessionId`, ZOOKEEPER-1622).
 ///
 /// Apache uses the time since boot. This uses the wall clock, so that ids are not reused after a reboot.
 pub const fn first_id(server: ServerId, now: WallTime) -> SessionId {
@@ -230,8 +233,8 @@ impl Sessions {
         is_new
     }
 
-    /// Starts a multi-transaction close with transaction `zxid`, and returns the session's owner. The session
-    /// [expires](Self::expire) only after a restart or under a later leader.
+    /// Starts a multi-transaction close with transaction `zxid`, and returns the session's owner. The caller must
+    /// finish the close. The session [expires](Self::expire) only if a restart or a leader change interrupts it.
     pub fn begin_end(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
@@ -384,8 +387,8 @@ impl Sessions {
         true
     }
 
-    /// Extends every deadline by `pause`, during which no client was served. No deadline moves beyond a whole timeout
-    /// from `now`.
+    /// Extends every deadline by `pause`, a period during which the server served no client. No deadline moves later
+    /// than one session timeout after `now`.
     pub fn postpone(&mut self, pause: Duration, now: Instant) {
         // Rounded down, so that repeated pauses cannot move a deadline faster than the clock.
         let buckets = (pause.as_millis() / self.queue.tick().as_millis()) as u64;
@@ -480,7 +483,8 @@ impl Sessions {
         std::iter::from_fn(|| self.expire_next(now)).collect()
     }
 
-    /// Like `expire`, for one session. The other due sessions can still be touched.
+    /// Like `expire`, but marks and returns only one session. Other sessions that have timed out stay live, so a touch
+    /// can still save them.
     pub fn expire_next(&mut self, now: Instant) -> Option<SessionId> {
         while let Some((bucket, id)) = self.queue.pop_due(now) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };

@@ -9,8 +9,8 @@
 //! sessions use Apache's password, so sessions from before an upgrade stay valid.
 //!
 //! When a server that does not know the key joins, the leader withdraws the key. Sessions created with the key then
-//! accept both passwords, and their clients receive Apache's password when they next connect. Later, new sessions use
-//! the next key generation.
+//! accept both passwords, and their clients receive Apache's password when they next connect. If a key is activated
+//! again later, it has a new generation number, which the ids of new sessions encode.
 
 use sha2::{Digest, Sha256};
 
@@ -86,8 +86,9 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// Marks an id that encodes a key generation: the two bits below the server id are `01`. Apache's ids have this pattern
-/// only after nine years of uptime, and those of our earlier releases only from the year 2048.
+/// Marks an id that encodes a key generation: the two bits below the server id are `01`. In other ids these bits are
+/// part of a timestamp. Apache's ids reach this pattern only after nine years of uptime, and those of our earlier
+/// releases only in the year 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
 /// Position of the six generation bits.
@@ -110,8 +111,8 @@ pub(super) struct KeyedIds {
 impl KeyedIds {
     const LOW: u64 = (1 << GENERATION_SHIFT) - 1;
 
-    /// Takes server id and time from the server's first id ([`first_id`](super::first_id)). Allows for 256 sessions per
-    /// millisecond.
+    /// Takes the server id and the start time from the server's first id ([`first_id`](super::first_id)). Ids stay
+    /// unique across restarts if the server creates at most 256 sessions per millisecond of its run.
     pub(super) const fn new(first: SessionId) -> Self {
         let first = first.0.cast_unsigned();
         Self { server: first & !(u64::MAX >> 8), next: (first >> 16 << 8) & Self::LOW }

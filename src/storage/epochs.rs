@@ -4,9 +4,9 @@
 //! Every election waits for an epoch to be saved, so saving avoids file system metadata updates. Two one-block files
 //! are created once and overwritten in place, with all data in one sector. A save is reported when both are durable.
 //!
-//! A crash in between leaves one old and one new copy. Either is safe, because nothing was reported. The greater value
-//! is used, because epochs only grow. A corrupted or missing copy is repaired from the other. If files exist but none
-//! is valid, reading fails.
+//! A crash between the two writes leaves one old and one new copy. Either value is safe, because the save was not
+//! reported as complete. The greater value is used, because epochs only grow. A corrupted or missing copy is repaired
+//! from the other. If files exist but none is valid, reading fails.
 //!
 //! ```text
 //! epochs.1, epochs.2: offset size
@@ -23,7 +23,8 @@
 //! counts, because verifying a history again is harmless.
 //!
 //! A third file holds the history id ([`HistoryId`]). If the id and the epochs change together, this file is written
-//! first. If it is damaged or missing, the id is unknown, and whole states are compared before one replaces the other.
+//! first. If it is damaged or missing, the id is unknown. The server then compares its whole state with the leader's
+//! before it lets the leader's state replace its own.
 //!
 //! ```text
 //! epochs.history: offset size
@@ -113,9 +114,10 @@ impl From<Epochs> for EpochChange {
 /// The epochs read at startup.
 pub(super) struct Found {
     pub(super) epochs: Epochs,
-    /// The files need rewriting: an epoch was derived from the last zxid or from Apache's text files, or a copy is
-    /// corrupted. They must be saved before the log grows. Otherwise transactions that a leader sends to a new member
-    /// would suggest that the member took part in their epoch.
+    /// Whether the files need rewriting, because a copy is corrupted or an epoch was derived from the last zxid or from
+    /// Apache's text files. The epochs must be saved before the log grows. Otherwise the next start would derive them
+    /// from transactions that a leader has sent since. A new member would then appear to have taken part in the epoch
+    /// of those transactions.
     pub(super) is_unsaved: bool,
 }
 
@@ -131,9 +133,10 @@ pub fn is_epoch_file(name: &str) -> bool {
 
 /// Reads the epochs and checks them against `last`, the last zxid of the local history (`QuorumPeer.loadDataBase`).
 ///
-/// Apache refuses to start if the history has a later epoch than `current`. This server starts if `accepted` covers
-/// that epoch. The history is saved before the epoch, so a crash in between leaves this state. Keeping the older epoch
-/// is safe, because it loses every election against servers with the newer one.
+/// Apache refuses to start if the history ends in a later epoch than `current`. This server starts, provided that
+/// `accepted` is at least that epoch. The situation is normal: a learner saves the history before the epoch, and may
+/// crash in between. Keeping the older `current` is safe, because a server with it loses every election against servers
+/// with the newer epoch.
 ///
 /// # Errors
 /// If both files are damaged, or the epochs contradict each other or the history.
@@ -224,8 +227,9 @@ pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), Stora
     Ok(())
 }
 
-/// Syncs the epoch files that [`read`] has read. Needed when the disk is too full to write them again: an epoch from a killed server or a torn
-/// write may not be durable yet, and a power failure would undo it.
+/// Syncs the epoch files that [`read`] has read. This is needed when the disk is too full to write them again. The
+/// files may hold an epoch that is not durable yet, left by a killed server or a torn write, and a power failure would
+/// undo that epoch.
 pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
     for entry in disk.list()?.into_iter().filter(|entry| COPY_NAMES.contains(&entry.name.as_str())) {
         let file = disk.open(&entry.name)?;

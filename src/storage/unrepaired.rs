@@ -8,7 +8,8 @@ use crate::ids::Zxid;
 
 /// A log that was read but not yet repaired. [`super::LogCore::open`] performs the repairs.
 ///
-/// The log alone does not reveal all repairs, so other modules get this value only from [`super::recovery::recover`].
+/// Some repairs concern snapshots and epochs, and cannot be found by reading only the log. So other modules can get
+/// this value only from [`super::recovery::recover`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnrepairedLog {
     /// The valid log.

@@ -63,8 +63,8 @@ impl fmt::Debug for Acceptor {
     }
 }
 
-/// The offered cipher suites, strongest first. For TLS 1.2, [`Session::is_worn`](super::Session::is_worn) replaces
-/// rustls's record limit with a more precise one.
+/// The offered cipher suites, strongest first. For TLS 1.2, rustls's limit on the number of records per key is removed.
+/// [`Session::is_worn`](super::Session::is_worn) enforces a more precise limit instead.
 fn offered_suites() -> &'static [SupportedCipherSuite] {
     static OFFERED: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
         let suites = ring::DEFAULT_CIPHER_SUITES.iter();

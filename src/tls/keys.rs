@@ -154,7 +154,7 @@ fn ec_number<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
 
 /// Encodes an EC key (RFC 5208 and 5915) from its private scalar and the certificate's public key.
 fn with_public_key(number: &[u8], own: &Certificate<'_>) -> PrivateKeyDer<'static> {
-    // The point is one byte plus two coordinates of the scalar's full length. The scalar may lack its leading zeros.
+    // Restore the scalar's leading zeros. Its full length is half that of the public key (one byte, two coordinates).
     let mut secret = vec![0; (own.key.len() / 2).saturating_sub(number.len())];
     secret.extend_from_slice(number);
     let public = put(tag::BIT_STRING, &[&[0], own.key]);

@@ -5,9 +5,9 @@
 //!
 //! **How long a key lasts.** AES-GCM may encrypt 2^34 blocks of 16 bytes with one key
 //! (<https://eprint.iacr.org/2024/051>). TLS 1.3 changes its keys automatically. TLS 1.2 cannot, so its connections
-//! must eventually be closed ([`Session::is_worn`]). rustls counts every record as 16 KiB, and would close a connection
-//! after 2^24 short responses. That takes half an hour at 10,000 requests per second. This module counts blocks
-//! instead, so the same connection lasts for two days.
+//! must eventually be closed ([`Session::is_worn`]). rustls assumes that every record has the maximum size of 16 KiB,
+//! so it would close a connection after 2^24 responses, however short. At 10,000 requests per second, that happens
+//! after half an hour. This module counts the blocks actually encrypted, so the same connection lasts for two days.
 
 use std::io::{Read, Write};
 
@@ -49,7 +49,7 @@ impl Session {
     pub fn new(acceptor: &Acceptor) -> Self {
         let mut connection = ServerConnection::new(acceptor.config())
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
-        // The caller bounds what it seals.
+        // rustls needs no buffer limit, because the caller limits how much it encrypts.
         connection.set_buffer_limit(None);
         Self { tls: connection.into(), blocks_left: acceptor.key_blocks_max() }
     }

@@ -71,8 +71,9 @@ impl Trust {
         &self.roots
     }
 
-    /// Verifies a certificate that webpki cannot: one that is in the store, or one below version 3 that a CA in the
-    /// store signed. Returns false if webpki must decide.
+    /// Verifies the two kinds of certificate that webpki cannot. One is a certificate that is itself in the trust
+    /// store. The other is a certificate older than X.509 version 3 that a CA in the store signed. Returns false for
+    /// any other certificate, which webpki must then verify.
     ///
     /// # Errors
     /// If such a certificate is not trusted or not valid now.

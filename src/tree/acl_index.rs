@@ -1,7 +1,7 @@
 //! A sorted index of an ACL, so that a permission check needs a binary search per identity instead of a scan.
 //!
-//! Clients may store ACLs with tens of thousands of entries. Every operation of a `multi` and every watch event checks
-//! them again.
+//! Clients may store ACLs with tens of thousands of entries, and an ACL is checked again for every operation of a
+//! `multi` and for every watch event.
 
 use super::ip_range::IpRange;
 use crate::wire::acl::{AclList, Perms};
@@ -12,7 +12,8 @@ const IP: &str = "ip";
 /// The index of one ACL. It does not hold the ACL's bytes, so calls must pass the ACL that it was built from.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct AclIndex {
-    /// For each distinct scheme and id, in sorted order: an offset into the ACL's bytes and the combined permissions.
+    /// One element per distinct pair of scheme and id, in sorted order. It holds the offset of such an entry in the
+    /// ACL's bytes, and the union of the permissions granted to the pair.
     named: Box<[(u32, Perms)]>,
     ranges: Box<[(IpRange, Perms)]>,
 }

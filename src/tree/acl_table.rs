@@ -1,8 +1,8 @@
 //! Interned access control lists (Apache's `ReferenceCountedACLCache`).
 //!
-//! A znode stores an ACL id. Each version has an [`AclTable`] that maps ids to ACLs. The table consists of
-//! copy-on-write chunks, so a change copies only one chunk. The writer's [`Interner`] maps ACLs to ids and counts their
-//! znodes.
+//! A znode stores an ACL id. Each version of the tree has an [`AclTable`] that maps ids to ACLs. The table consists of
+//! copy-on-write chunks, so a change copies only one chunk. The writer's [`Interner`] maps ACLs to ids, and counts the
+//! znodes that use each ACL.
 //!
 //! An id is reused once no znode of the newest version has it. Older versions keep their own tables, where the id still
 //! means the old ACL.
@@ -33,8 +33,8 @@ pub(super) const ACL_IDS_MAX: u32 = (1 << 29) - 1;
 pub struct AclEntry {
     /// The ACL in wire format.
     pub list: AclList<'static>,
-    /// The permissions granted to everyone: the fast path of every check. An empty ACL allows everything, as in Apache
-    /// (`ZooKeeperServer.checkACL`).
+    /// The permissions granted to everyone. Every check looks at these first, as a fast path. An empty ACL allows
+    /// everything, as in Apache (`ZooKeeperServer.checkACL`).
     pub anyone: Perms,
     index: AclIndex,
 }
@@ -154,7 +154,8 @@ impl AclTable {
 /// The writer's side of the table.
 #[derive(Default)]
 pub(super) struct Interner {
-    /// Ordered rather than hashed: clients choose the lists, and there are few.
+    /// An ordered map, because clients choose the ACLs and could provoke collisions in a hash map. There are few ACLs,
+    /// so it is fast enough.
     ids: BTreeMap<ByList, AclId>,
     /// The number of znodes per ACL id. Zero means that the id is free.
     uses: Vec<u64>,

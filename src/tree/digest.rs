@@ -1,7 +1,8 @@
 //! The digest of a tree (Apache's `DigestCalculator` and `AdHash`): a CRC32 for each znode, and their wrapping sum.
 //!
-//! A znode's CRC covers its path, data and stat, in that order, so the CRC of path and data can be cached. A stat
-//! change, such as a parent's when a child is created or deleted, then hashes only 60 bytes.
+//! A znode's CRC covers its path, data and stat, in that order, so the CRC of path and data can be cached. When only
+//! the stat changes, only its 60 bytes must be hashed again. That happens to a parent whenever a child is created or
+//! deleted.
 //!
 //! Znodes below `/zookeeper` are excluded, because each server updates quotas there independently. `/zookeeper` itself
 //! is included.
@@ -23,7 +24,7 @@ pub(super) fn is_excluded(path: &str) -> bool {
     path.starts_with("/zookeeper/")
 }
 
-/// The CRC over path and data, which [`node_digest`] continues. The root counts as "".
+/// The CRC of a znode's path and data. [`node_digest`] extends it with the stat. The root's path is hashed as "".
 pub(super) fn prefix_crc(path: &str, data: Option<&[u8]>) -> u32 {
     let mut hasher = Hasher::new();
     if path != "/" {

@@ -1,8 +1,9 @@
 //! Deletes the ephemerals of a closed session. One transaction may delete hundreds of thousands.
 //!
-//! The cost is mostly cache misses: each znode, its path and its entries in three maps are scattered in memory. So the
-//! session's path list is removed as a whole, and the paths are sorted by an inline key. The data for the next
-//! deletions is [prefetched](super::View::look_ahead).
+//! The cost is mostly cache misses, because each znode, its path and its entries in three maps are scattered in memory.
+//! Three measures reduce the misses. The session's path list is removed in one step instead of path by path. The paths
+//! are sorted by a few bytes that are copied into the array being sorted. The data for the next deletions is
+//! [prefetched](super::View::look_ahead).
 
 use std::ops::Deref;
 

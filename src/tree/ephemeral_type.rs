@@ -14,7 +14,7 @@ pub const TTL_MAX_MS: i64 = 0xff_ffff_ffff;
 
 /// The top byte of an extended owner.
 const EXTENDED_MASK: i64 = 0xff << 56;
-/// Selects the extended feature. TTL is feature 0.
+/// The bits of an extended owner that identify its feature. TTL is feature 0.
 const FEATURE_MASK: i64 = 0xffff << 40;
 
 /// How `ephemeralOwner` is interpreted. This is per-server configuration, so all members must use the same values.

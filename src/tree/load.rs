@@ -1,9 +1,9 @@
 //! Builds a tree from the znodes of a snapshot, which may arrive in any order and on several threads.
 //!
-//! Most of the work per znode is decoding it, computing its CRC and hashing its path. Each thread does this into its
-//! own [`Part`]. [`Loader::finish_load`] then sorts the znodes and bulk-builds the maps ([`super::map::Leaves`]): the
-//! map of all znodes, and a child map for each parent. The two kinds are independent until the end, so two threads can
-//! build them in parallel.
+//! Most of the work per znode is decoding it, computing its CRC and hashing its path. Each thread does this work and
+//! collects the results in its own [`Part`]. [`Loader::finish_load`] then sorts the znodes and bulk-builds the maps
+//! ([`super::map::Leaves`]): the map of all znodes, and a child map for each parent. The map of all znodes and the
+//! child maps are independent until the end, so two threads can build them in parallel.
 
 use std::collections::BTreeMap;
 
@@ -55,10 +55,10 @@ pub struct Part {
     pathless: Option<SharedStr>,
 }
 
-/// A run of consecutive names with the same parent.
+/// A run of consecutive child names that have the same parent.
 struct Siblings {
     parent_hash: u64,
-    /// The path of one of them.
+    /// The path of one of these children.
     path: SharedStr,
     /// Their index range in the part's `names`.
     from: usize,
@@ -178,8 +178,8 @@ impl Loader {
 
     /// Interns an ACL and returns its id in this tree, which may differ from its id in the snapshot.
     ///
-    /// If the ACL carries the session password key, the key is loaded. That ACL is dropped at the end, like any unused
-    /// ACL.
+    /// A snapshot stores the session password key in a special ACL. If `list` is that ACL, this loads the key. No znode
+    /// uses that ACL, so it is dropped when the load finishes.
     pub fn insert_acl(&mut self, list: &AclList<'_>) -> AclId {
         if let Some(key) = SessionKey::from_list(list) {
             self.tree.head.session_key = Some(key);

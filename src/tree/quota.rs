@@ -29,7 +29,8 @@ pub fn stats_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{STATS_NAME}")
 }
 
-/// The path whose quota is stored under `quota_path`. `None` unless `quota_path` is strictly below [`QUOTA_ROOT`].
+/// The path of the znode whose quota is stored under `quota_path`: `/a` for `/zookeeper/quota/a`. `None` unless
+/// `quota_path` is strictly below [`QUOTA_ROOT`].
 pub(super) fn quota_subject(quota_path: &str) -> Option<&str> {
     quota_path.strip_prefix(QUOTA_ROOT).filter(|path| path.starts_with('/'))
 }

@@ -1,8 +1,9 @@
 //! Caches the totals of large subtrees, so that quota usage need not be recounted.
 //!
-//! A client can create and delete quotas on huge subtrees repeatedly, and every member needs the usage each time. So a
-//! total is counted once and then updated on every change. Counting does not descend into cached subtrees, and it
-//! caches each large subtree that it visits. This matters because a thousand quotas may be nested.
+//! A client can create and delete quotas on huge subtrees repeatedly, and each time every member needs the subtree's
+//! usage. So a subtree's total is counted once and then updated on every change. A count does not descend into subtrees
+//! that are already cached, and it caches each large subtree that it visits. Otherwise a thousand nested quotas would
+//! count the same znodes a thousand times.
 //!
 //! Clients cannot evict a total: it stays until its znode is deleted. The cache is a trie with at most one entry per
 //! znode, so the tree bounds its memory. It has no visible effect and can be cleared at any time.
@@ -13,7 +14,8 @@ use super::map::hash_str;
 use super::view::View;
 use super::znode::{Znode, is_within};
 
-/// A subtree is cached if counting it takes this many steps. A step is one znode, or [`STEP_BYTES`] of its path.
+/// A subtree is cached if counting it takes at least this many steps. Each znode costs one step, plus one for every
+/// [`STEP_BYTES`] of its path.
 const STEPS_MIN: usize = 32;
 const STEP_BYTES: usize = 256;
 
@@ -60,7 +62,8 @@ struct Visit<'v> {
     parent: usize,
     /// The id of its [`Level`], if it has one.
     id: Option<u64>,
-    /// The total of its subtree, and the steps that counting it again would take. Both grow as children are added.
+    /// The total of its subtree, and the number of steps that counting the subtree again would take. Both grow as the
+    /// results of its children are added.
     total: Usage,
     steps: usize,
     is_cached: bool,
@@ -139,10 +142,11 @@ impl Subtrees {
         Some(visits)
     }
 
-    /// Counts the subtree at `path` by scanning all znodes. Caches the totals along the path to one of its znodes.
+    /// Counts the subtree at `path` by scanning all znodes of the tree. Also picks one znode of the subtree, and caches
+    /// the totals of the large subtrees on the path down to that znode.
     fn scan(&mut self, view: &View, path: &str) -> Usage {
         let mut within = view.iter().filter(|znode| is_within(znode.path(), path)).peekable();
-        // Any znode will do. If a nested subtree holds most of the znodes, it probably holds this one too.
+        // Pick any znode. If a nested subtree holds most znodes, it probably holds this one, and so gets cached.
         let mut way = Way::new(path, within.peek().expect("the top exists").path());
         within.for_each(|znode| way.add(znode.path(), Usage::of_znode(znode.data_len())));
         let (mut total, mut deepest, mut totals) = (Usage::default(), None, Vec::new());
@@ -159,7 +163,8 @@ impl Subtrees {
         total
     }
 
-    /// Caches `totals` for the last levels of `path`. The total of the level nearest to the root comes first.
+    /// Caches `totals` for the znode at `path` and its nearest ancestors, one total each. The totals are ordered from
+    /// the highest of these ancestors down to `path`.
     fn keep(&mut self, seed: u64, path: &str, totals: impl ExactSizeIterator<Item = Usage>) {
         let above = std::iter::repeat_n(None, names(path).count() - totals.len());
         let mut id = ROOT;
@@ -192,8 +197,8 @@ fn names(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').skip(1)
 }
 
-/// The chain of znodes from a subtree's root to one descendant. Each has the usage of its subtree, excluding the next
-/// one's subtree.
+/// The chain of znodes from a subtree's root down to one descendant. For each znode in the chain, it holds the usage of
+/// that znode's subtree minus the subtree of the next znode in the chain.
 struct Way<'p> {
     /// The path of the last znode in the chain.
     path: &'p str,
@@ -212,7 +217,7 @@ impl<'p> Way<'p> {
     /// Counts a znode of the subtree.
     fn add(&mut self, path: &str, usage: Usage) {
         let common = path.bytes().zip(self.path.bytes()).take_while(|(one, other)| one == other).count();
-        // Find the deepest chain entry that lies within the common prefix and ends at a component boundary of `path`.
+        // Find the deepest znode in the chain that is `path` itself or an ancestor of `path`.
         let mut at = self.ends.partition_point(|end| *end <= common);
         if at > 0 && self.ends[at - 1] == common && path.len() > common && path.as_bytes()[common] != b'/' {
             at -= 1;

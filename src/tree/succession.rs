@@ -20,10 +20,10 @@ pub struct Loss {
 impl View {
     /// What would be lost if `other` replaced this state; `None` if `other` can be a later state of the same history.
     ///
-    /// A znode is identified by its path, czxid and ctime. In a later state the znode is at least as new, or it is gone
-    /// and its parent has changed since. If no znode survives in `other`, nothing proves a common history, which counts
-    /// as a loss. Ephemerals are ignored because they end with their sessions. Runs in time linear in the number of
-    /// znodes.
+    /// A znode is identified by its path, czxid and ctime. In a later state of the same history, one of two things is
+    /// true of each znode. Either it still exists and is at least as new, or it is gone and its parent has changed
+    /// since. If none of the znodes exists in `other`, nothing proves a common history, and this also counts as a loss.
+    /// Ephemerals are ignored because they end with their sessions. Runs in time linear in the number of znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
         let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
         let (mut first, mut lost) = (None, None);

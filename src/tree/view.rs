@@ -46,7 +46,7 @@ impl View {
         }
     }
 
-    /// A second handle, which must not be read without a pin of this version.
+    /// Returns a second handle to the same state. The caller may read it only while it holds a pin of this version.
     pub(super) fn share(&self) -> Self {
         Self {
             nodes: self.nodes.share(),
@@ -204,8 +204,8 @@ impl View {
         16 + self.nodes.len() / 16
     }
 
-    /// Visits the subtree at `path`, if any, parents first. Returns false if it has more than `steps_max` znodes.
-    /// Iterative, because only the frame size limits the depth of a path.
+    /// Visits the subtree at `path`, if any, parents first. Returns false if it has more than `steps_max` znodes. It
+    /// does not recurse, because a path can be as deep as the maximum request size allows.
     pub(super) fn descend<'v>(&'v self, path: &str, steps_max: usize, mut visit: impl FnMut(&'v Znode)) -> bool {
         let mut steps_left = steps_max;
         let mut open = Vec::from_iter(self.znode(path));
@@ -259,7 +259,8 @@ impl Deref for Version {
 /// A resumable walk over all znodes of a version. Snapshots use it to make progress between log batches.
 ///
 /// Each znode is visited once, in no particular order, so a parent may come after its child. If the walk is the only
-/// holder of the version, it releases the memory it has passed. That is why it gives no other access to the version.
+/// holder of the version, it releases the znodes that it has passed, so that their memory can be freed early. Released
+/// znodes must not be read again, so a walk offers no other access to its version.
 pub struct Walk {
     version: Version,
     /// The position to resume from. `None` before the first visit.

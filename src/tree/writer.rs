@@ -28,7 +28,8 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// The minimum budget of retired nodes to examine at the end of a batch (about 0.1 ms).
+/// The minimum number of retired nodes that the end of a batch may examine in order to free them (about 0.1 ms of
+/// work).
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -205,8 +206,9 @@ impl Tree {
 
     /// Ends a batch and returns a version of the current state.
     ///
-    /// Also frees unused nodes, with a budget larger than the number of nodes that this batch retired. The budget is
-    /// limited because freeing all nodes that a snapshot retained would cause a pause proportional to their number.
+    /// Also frees nodes that no version needs. It may examine more nodes than this batch retired, so that freeing keeps
+    /// up with the writes. The number is still limited, because a finished snapshot may release very many nodes, and
+    /// freeing them all at once would cause a long pause.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
@@ -566,7 +568,8 @@ impl Tree {
         true
     }
 
-    /// Advances the parent of an existing child to its state after the child's creation (`setCversionPzxid`).
+    /// Raises the cversion and pzxid of `child`'s parent to the values that creating `child` would have set
+    /// (`setCversionPzxid`). Used when a replayed create finds that the child already exists.
     fn raise_cversion(&mut self, child: &str, cversion: i32, zxid: Zxid) {
         let head = &mut self.head;
         let Some((parent, _)) = split_path(child) else { return };

@@ -23,7 +23,8 @@ pub struct Znode {
     pub(super) children: Children,
     pub(super) stat: PackedStat,
     marks: Marks,
-    /// The CRC of path and data, which [`Znode::digest`] continues. Unused if the znode is not part of the digest.
+    /// The CRC of path and data. [`Znode::digest`] extends it with the stat. Unused if the znode is not part of the
+    /// digest.
     prefix_crc: u32,
 }
 
@@ -102,7 +103,7 @@ impl Znode {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
-            // Clients see creations plus deletions, and deletions equal creations minus current children.
+            // The stored cversion counts creations. Clients see creations + deletions = 2 * creations - children.
             cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
             aversion: stat.aversion,
             ephemeral_owner: self.owner().unwrap_or(SessionId::NONE),
@@ -153,8 +154,9 @@ impl Znode {
 
     /// Passes all child names to `visit`, in no particular order.
     ///
-    /// Reading a name follows two pointers: to the parent's entry and then to the child's path. With very many children
-    /// both are cache misses. Each step is therefore done for a batch of children, so that the misses overlap.
+    /// Reading a name follows two pointers: first to the entry in this znode's child map, then to the child's path.
+    /// With very many children, both reads are cache misses. Each of the two steps is therefore done for a batch of
+    /// children at once, so that the misses overlap.
     pub fn visit_children(&self, mut visit: impl FnMut(&str)) {
         const TOGETHER: usize = 32;
         let mut children = self.children.iter();

@@ -1,15 +1,15 @@
 //! The watch table: which connection watches which path. It combines Apache's data and child `WatchManager`s.
 //!
 //! Each shard has one [`WatchTable`] for its connections. It is compact because an installation may have millions of
-//! watches. A path is stored once, and a watch takes four bytes at its path and about four at its watcher. A path's
-//! watchers are a sorted list of 32-bit words, each holding a watcher and its watch modes. Up to four words are stored
-//! inline in the path's slot.
+//! watches. A path is stored once. A watch takes four bytes in its path's list of watchers, and about four in its
+//! watcher's list of paths. A path's watchers are a sorted list of 32-bit words, each holding a watcher and its watch
+//! modes. Up to four words are stored inline in the path's slot.
 //!
 //! **Long paths.** As in Apache, clients may set any number of watches. But a path can be as long as a request, and 300
-//! watches on 1 MB paths would hold 300 MB. Path bytes beyond [`SHORT_PATH_BYTES`] are therefore limited per watcher
-//! ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path counts once per watcher, because each watcher
-//! gets its own copy of an event. Watches on short paths are never rejected. The shard limits their memory
-//! ([`WatchTable::bytes`]).
+//! watches on 1 MB paths would hold 300 MB. The bytes of a path beyond the first [`SHORT_PATH_BYTES`] are its *long
+//! bytes*. Their total is limited per watcher ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path
+//! counts once per watcher, because each watcher gets its own copy of an event. Watches on short paths are never
+//! rejected. The shard limits their memory ([`WatchTable::bytes`]).
 //!
 //! Invariants:
 //! - A path has a slot if and only if it is watched.
@@ -34,8 +34,8 @@ use crate::wire::watch_event::EventType;
 pub struct Watcher(pub u32);
 
 impl Watcher {
-    /// The maximum number of watchers per table. A watcher shares a word with its modes, and one value is reserved as
-    /// the free marker.
+    /// The maximum number of watchers per table. A watcher's number must fit in one 32-bit word together with its
+    /// modes, and one value of that word is reserved to mark unused positions.
     pub const MAX: u32 = (1 << (32 - MODE_BITS)) - 1;
 }
 
@@ -103,7 +103,8 @@ pub enum Tables {
     DataThenChild,
 }
 
-/// The modes of a watch, as bits of a word: three of the data table, two of the child table.
+/// The modes of a watch, as a set of bits. Three bits stand for watches in Apache's data table, and two for watches in
+/// its child table.
 type Modes = u32;
 
 const MODE_BITS: u32 = 5;
@@ -186,15 +187,16 @@ pub struct WatchTable {
 /// The paths that one watcher watches.
 #[derive(Clone, Debug, Default)]
 struct Left {
-    /// Every watched slot. May also contain duplicates and stale slots.
+    /// The slot of every path that the watcher watches. May also contain duplicates, and stale slots that it no longer
+    /// watches.
     slots: SmallVec32,
     /// The number of slots actually watched.
     live: u32,
-    /// The sum of their [`path_units`]. It wraps at 128 GiB.
+    /// The sum of [`path_units`] over the watched paths. It wraps at 128 GiB.
     path_units: u32,
 }
 
-/// A watcher counts its paths in units of this many bytes, so that the count fits in 32 bits.
+/// The total length of a watcher's paths is counted in units of this many bytes, so that it fits in 32 bits.
 const PATH_UNIT_BYTES: usize = 32;
 
 const fn path_units(path: &str) -> u32 {
@@ -266,8 +268,9 @@ impl WatchTable {
 
     /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches.
     ///
-    /// As in Apache, ancestors are searched only for data table events, and only if recursive watches exist. The caller
-    /// checks whether the watcher may read the znode. The watch is consumed either way (`WatchManager`).
+    /// As in Apache, the ancestors of `path` are searched for recursive watches only if the event concerns the data
+    /// table, and only if any recursive watch exists. The caller checks whether the watcher may read the znode. A
+    /// one-shot watch is consumed even if it may not (`WatchManager`).
     pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) {
         debug_assert!(
             matches!(
@@ -473,7 +476,8 @@ impl WatchTable {
         }
     }
 
-    /// Fired watches stay in a watcher's list. This sweep keeps its length proportional to the live watches.
+    /// Removes stale slots from a watcher's list if there are too many. A watch that fires is not removed from the list
+    /// at once, so this sweep keeps the list's length proportional to the number of live watches.
     fn sweep_if_stale(&mut self, watcher: Watcher) {
         let left = &mut self.left[watcher.0 as usize];
         if left.slots.as_slice().len() > 2 * left.live as usize + STALE_SLACK {

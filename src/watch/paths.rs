@@ -92,7 +92,7 @@ impl Paths {
         upper_half(hash)
     }
 
-    /// The hash state after each block except the last. Empty for short paths.
+    /// The hasher's state after each block of `path` except the last. Empty for a path of at most one block.
     fn states(&self, path: &str) -> Vec<u64> {
         let blocks = path.len().saturating_sub(1) / BLOCK;
         let mut state = 0;

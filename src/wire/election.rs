@@ -1,8 +1,8 @@
 //! The wire format of the election port: handshake, frames and notifications.
 //!
-//! The dialer sends a [`Hello`], then both sides send frames. The two server ids decide whether the connection stays
-//! open (`server::peers`). All input is untrusted: any bytes yield a value or an error, and lengths are checked before
-//! allocating.
+//! The server that opens the connection (the dialer) sends a [`Hello`], then both sides send frames. The receiver
+//! compares the dialer's id with its own to decide whether the connection stays open (`server::peers`). All input is
+//! untrusted: any bytes yield a value or an error, and lengths are checked before allocating.
 //!
 //! Decoding is exactly as lenient as Apache's, because peers may run older versions during an upgrade. It accepts a
 //! bare server id as the handshake (3.4), notifications of 28 and 40 bytes, and trailing bytes.
@@ -92,7 +92,7 @@ pub struct Hello {
 
 impl Hello {
     /// Decodes a handshake from the start of `bytes`. Returns it with its length, or `None` if more bytes are needed.
-    /// Frames follow the handshake or, with quorum SASL, the authentication does.
+    /// The bytes after the handshake are frames or, with quorum SASL, the authentication exchange.
     ///
     /// # Errors
     /// If the handshake is malformed. An incomplete one fails as soon as it can no longer become valid.

@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
     /// A vector of strings; null reads as empty.
     pub fn ustrings(&mut self) -> Result<Vec<Cow<'a, str>>, DecodeError> {
         let count = self.count()?.unwrap_or(0);
-        // Each string takes at least four bytes, which limits the allocation that a forged count can cause.
+        // Each string takes at least four bytes, so the input's length caps the allocation even if the count is forged.
         let mut strings = Vec::with_capacity(count.min(self.rest.len() / 4));
         for _ in 0..count {
             strings.push(self.ustring()?);

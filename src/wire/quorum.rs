@@ -60,8 +60,8 @@ packet_types! {
     ACK = 3;
     /// Leader to follower: the proposal is committed.
     COMMIT = 4;
-    /// Both ways: heartbeat. The learner's reply lists the sessions that clients touched. As leader, this server lists
-    /// the sessions that have moved to another server.
+    /// Both directions: a heartbeat. The learner's reply lists the sessions whose clients were active. If this server
+    /// is the leader, its PING lists the sessions that have moved to another server.
     PING = 5;
     /// Learner to leader: asks whether a session is alive. Leader to learner: the answer.
     REVALIDATE = 6;
@@ -165,9 +165,9 @@ pub struct LearnerInfo {
     pub config_version: i64,
     /// The id of the learner's history.
     pub history: HistoryId,
-    /// Whether the learner supports closing a session in several transactions. It then never revives such a session,
-    /// and accepts results for different sessions in any order. Apache servers and earlier releases do not support
-    /// this.
+    /// Whether the learner supports closing a session in several transactions. Such a learner never revives a partly
+    /// closed session. It also accepts that the leader answers requests of different sessions out of order. Apache
+    /// servers and earlier releases do not support this.
     pub ends_in_steps: bool,
 }
 
@@ -196,7 +196,7 @@ impl LearnerInfo {
     }
 }
 
-/// Follows the history id if [`LearnerInfo::ends_in_steps`] is true.
+/// A marker that is appended after the history id if [`LearnerInfo::ends_in_steps`] is true.
 const ENDS_IN_STEPS: i32 = i32::from_be_bytes(*b"zoo2");
 
 /// The data of LEADERINFO. Apache servers send only the protocol version and ignore trailing bytes.
@@ -210,7 +210,7 @@ pub struct LeaderInfo {
     pub history: HistoryId,
 }
 
-/// Follows the protocol version if [`LeaderInfo::takes_signs`] is true.
+/// A marker that is appended after the protocol version if [`LeaderInfo::takes_signs`] is true.
 const TAKES_SIGNS: i32 = i32::from_be_bytes(*b"zoo1");
 
 impl LeaderInfo {
@@ -317,8 +317,9 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// The entries for [`moved_to_bytes`] that mark a session as alive but not allowed on this learner. They are the
-/// session's id, then [`SessionId::NONE`]. Learners of earlier releases treat the session as moved.
+/// The entries for [`moved_to_bytes`] that tell a learner that a session is alive, but that the learner may not serve
+/// it. The entries are the session's id followed by [`SessionId::NONE`]. Learners of earlier releases do not know this
+/// form, and treat the session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
 }
@@ -376,7 +377,8 @@ pub struct PacketReader {
     /// Minimum number of bytes needed to complete the next packet. Avoids parsing the same prefix repeatedly.
     needed: usize,
     data_max: usize,
-    /// Scan progress through the identities of the first packet in `unread`, once its data has arrived.
+    /// How far the identities of the first packet in `unread` have been scanned. `None` until that packet's data has
+    /// arrived.
     skim: Option<Skim>,
     /// A packet already taken from `unread` whose identities are still being skipped.
     oversized: Option<Oversized>,
@@ -496,7 +498,8 @@ fn finish(
     QuorumPacket { kind, zxid, data, authinfo }
 }
 
-/// Scan progress through the identities after a packet's data. Each is scanned once, however the input is fragmented.
+/// The progress of a scan through the identities that follow a packet's data. Keeping it ensures that each identity is
+/// scanned only once, even if the packet arrives in many pieces.
 #[derive(Clone, Copy, Debug)]
 struct Skim {
     /// Remaining strings, two per identity.

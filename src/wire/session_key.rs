@@ -127,8 +127,8 @@ impl SessionKey {
 impl KeyChange {
     /// The key change in a transaction record. Returns `None` for nearly all records.
     ///
-    /// An Apache leader forwards an error transaction without its trailing bytes. The error code alone then withdraws
-    /// the key.
+    /// An Apache leader drops the trailing bytes, and so the key, when it passes on an error transaction. A withdrawal
+    /// still takes effect in that case, because its error code is enough to identify it.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(KeyChange::of_record(&withdrawn), Some(KeyChange::Withdraw));
         let refused = record(OpCode::ERROR, Txn::Error { err: ErrorCode::NO_NODE }, None);
         assert_eq!(KeyChange::of_record(&refused), None);
-        // Client data may look like a key, but transactions that can carry a key contain no client data.
+        // Client data that looks like a key is not read as one: only transactions without client data can carry a key.
         let mut data = record(OpCode::SET_DATA, Txn::Error { err: KEY_WITHDRAWN }, None);
         KEY.append_to(&mut data, 0);
         assert_eq!(KeyChange::of_record(&data), None);

@@ -165,7 +165,7 @@ impl<'a> Txn<'a> {
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         if op == OpCode::MULTI {
             let count = reader.count()?.unwrap_or(0);
-            // Each operation takes at least eight bytes, which limits the allocation that a forged count can cause.
+            // Each operation takes at least eight bytes, so the input's length caps the allocation for a forged count.
             let mut txns = Vec::with_capacity(count.min(reader.rest().len() / 8));
             for _ in 0..count {
                 let op = OpCode(reader.i32()?);
@@ -325,7 +325,7 @@ impl<'a> TxnRecord<'a> {
             TxnDigest::LEN.. => Some(TxnDigest { version: reader.i32()?, tree: reader.i64()?.cast_unsigned() }),
             _ => None,
         };
-        // Version 0 means no digest. It is a placeholder in records with trailing data (see `session_key`).
+        // Digest version 0 means no digest. It only pads records that have trailing data (see `session_key`).
         Ok(Self { header, txn, digest: digest.filter(|digest| digest.version != 0) })
     }
 

@@ -33,9 +33,10 @@
 //! - Appended records stay. The last durable one is the last zxid for the next term.
 //! - The tree includes every `Commit`. If a later `Truncate` goes below that, the caller rebuilds the state from disk.
 //!
-//! Records arrive in order, so a history that ends in epoch e contains the whole initial history of e's leader. The
-//! epoch of the last record may therefore exceed the saved currentEpoch, and both state machines use the greater of the
-//! two. The opposite case, a currentEpoch ahead of the history (ZOOKEEPER-4643), cannot occur.
+//! Records arrive in order. So a log that has a record of some epoch also has that epoch's *initial history*: all the
+//! records that its leader started with. The epoch of the last record may therefore safely exceed the saved
+//! currentEpoch, and both state machines use the greater of the two. The opposite case, a currentEpoch ahead of the
+//! history (ZOOKEEPER-4643), cannot occur.
 //!
 //! # Modules
 //!
@@ -48,8 +49,9 @@
 //!
 //! A reconfig transaction contains a configuration, whose version is the transaction's zxid. Once it is proposed, the
 //! leader needs a quorum of the old *and* the new configuration to commit later records and to stay leader. After the
-//! commit only the new one counts. A server saves the configuration as last seen before acknowledging it. It then
-//! votes, leads and follows under both configurations until one wins. So two leaders can never both have a quorum.
+//! commit only the new one counts. A server saves a proposed configuration as its *last seen* configuration before
+//! acknowledging it. It then votes, leads and follows under both configurations until the proposed one is committed or
+//! dropped. So two leaders can never both have a quorum.
 //! - `leader::reconfig` tracks both quorums, chooses the next leader and hands over to it. A new leader completes its
 //!   predecessor's pending reconfiguration with NEWLEADER.
 //! - A learner first sees a configuration in its proposal ([`LearnerAction::ConfigurationSeen`]). COMMITANDACTIVATE or
@@ -141,8 +143,8 @@ pub struct Options {
     /// voters have started a new election. `None` means until initLimit ends.
     pub max_time_to_wait_for_epoch_ms: Option<u64>,
     /// How long an elected leader waits for a quorum to report their accepted epochs, in milliseconds, capped at
-    /// initLimit. Its voters normally connect at once. If they do not, their votes were stale and they may have another
-    /// leader by now.
+    /// initLimit. The servers that voted for it normally connect at once. If they do not, their votes were stale and
+    /// they may have another leader by now.
     pub epoch_patience_ms: u64,
     /// For a leader: how to treat servers that are in no configuration.
     pub strangers: Strangers,
@@ -202,9 +204,10 @@ impl Options {
         Duration::from_millis(self.epoch_patience_ms).min(self.init_timeout())
     }
 
-    /// How long a member answers reads after its state was last known to be current. It renews the lease every half tick,
-    /// so a renewal may be a tick late. A learner's lease starts up to a quarter tick after its leader's. So no client
-    /// gets answers for an ended session for longer than two ticks.
+    /// How long a member answers reads after its state was last known to be current: one and a half ticks. The member
+    /// renews the lease every half tick, so a renewal can be a whole tick late without causing a gap. A learner's lease
+    /// ends at most a quarter tick after its leader's. Together this stays below two ticks, the longest time for which
+    /// a client may get answers after its session has ended.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }
@@ -218,9 +221,10 @@ impl Options {
         self.configurations().any(|configuration| configuration.is_participant(server))
     }
 
-    /// Whether `server` counts towards the quorums that begin a term. An observer counts if the proposed configuration makes it a voter,
-    /// which needs a quorum of both configurations (`SyncedLearnerTracker.addAck`). Its promises and its history are as durable as a
-    /// follower's. A voter that joins as an observer does not count.
+    /// Whether `server` counts towards the quorums that establish a term. An observer counts if the proposed
+    /// configuration makes it a voter, because the leader needs a quorum of that configuration too
+    /// (`SyncedLearnerTracker.addAck`). This is safe, because an observer's promises and history are as durable as a
+    /// follower's. A voter of the committed configuration that joins as an observer does not count.
     fn decides_term(&self, server: ServerId, is_observer: bool) -> bool {
         self.is_participant(server) && !(is_observer && self.membership.is_participant(server))
     }
@@ -243,9 +247,10 @@ impl Options {
         })
     }
 
-    /// The greater of `epoch` and the epoch of the newest configuration. If the data was wiped or restored without the configuration files,
-    /// a lower epoch would make every reconfiguration older than the present one, and members would ignore it. A version beyond
-    /// [`Epoch::LEAP_MAX`] is not from this ensemble.
+    /// The greater of `epoch` and the epoch in the version of the newest configuration. The configuration can be ahead
+    /// if the data was wiped or restored but the configuration files were kept. In a lower epoch, every reconfiguration
+    /// would get an older version than the present one, and members would ignore it. A version that is more than
+    /// [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is ignored.
     fn epoch_of_configuration(&self, epoch: Epoch) -> Epoch {
         let made_in = Zxid(self.newest().version.max(0)).epoch();
         if made_in.is_in_reach_of(epoch) { made_in.max(epoch) } else { epoch }

@@ -43,7 +43,7 @@ pub(super) enum Op {
     Session,
     /// getData that sets a watch.
     Watch,
-    /// From the write of a setData to a watcher's event.
+    /// From sending a setData until a watcher receives the event.
     Event,
 }
 

@@ -251,7 +251,7 @@ impl Work for Requests {
                     if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
                 let slot = Slot { since, key: connection.counter, op };
                 connection.push(template, &[connection.number, connection.counter], slot);
-                // Advance after the delete. When the counter wraps around, the first name is free again.
+                // Move to the next name after each delete. By the time the counter wraps, the first name is free again.
                 if connection.step == 1 {
                     connection.counter = (connection.counter + 1) % NUMBER_MAX;
                 }

@@ -204,8 +204,8 @@ impl<'a> Runner<'a> {
                 std::process::exit(130);
             }
         });
-        // Open the load connections first. A server that assigns connections to cores would otherwise give its best
-        // core to the idle control connection. In a run with one load client, that client should get it.
+        // Open the load connections before the control connection. A server that assigns connections to cores may give
+        // its best core to the first one. That core should serve a load connection, not the idle control connection.
         all(&mut workers, u64::MAX, true, |_| Opening)?;
         let connector = tls.as_ref().map(|tls| &tls.connector);
         let control = hosts.iter().map(|host| Control::connect(host, connector)).reduce(|found, next| found.or(next));
@@ -587,7 +587,7 @@ fn share(count: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| Box::new((thread..count).step_by(threads as usize).map(|number| [number, 0]))
 }
 
-/// Like `share`, but yields every child of each key.
+/// Like `share`, but for each of a thread's keys, yields every child of that key.
 fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| {
         let keys = (thread..count).step_by(threads as usize);

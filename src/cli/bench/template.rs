@@ -12,8 +12,8 @@ pub(super) const DIGITS: usize = 9;
 /// The largest number that fits in a placeholder.
 pub(super) const NUMBER_MAX: u32 = 999_999_999;
 
-/// Placeholders for numbers 0 and 1 in a path or in data. They consist of control characters, which no valid path
-/// contains.
+/// The placeholders for a request's first and second number (indexes 0 and 1), for use in a path or in data. They
+/// consist of control characters, which no valid path contains.
 pub(super) const PLACES: [&str; 2] = [PLACE_0, PLACE_1];
 const PLACE_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
 const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";

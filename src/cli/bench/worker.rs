@@ -121,13 +121,15 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// A fixed rate: request `k` of connection `c` of `connections` is due at `start + (c + k * connections) * interval`.
+/// A fixed request rate. Request number `k` of connection number `c` is due at `start + (c + k * connections) *
+/// interval`, where `connections` is the total number of connections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     pub(super) start: u64,
     pub(super) interval_ns: f64,
     pub(super) connections: u64,
-    /// The rate applies only to each thread's first connection. The other connections react to its requests.
+    /// Whether the rate applies only to each thread's first connection. The other connections then only react to that
+    /// connection's requests.
     pub(super) is_of_first: bool,
 }
 

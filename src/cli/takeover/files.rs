@@ -29,8 +29,8 @@ pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the permissions of the group and of other users from `folder`, unless they may read the data in `like`. Does
-/// nothing if `like` does not exist.
+/// Removes all group and other-user permissions from `folder`, unless those users may read the data in the reference
+/// folder `like`. Does nothing if `like` does not exist.
 pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
     const READ: u32 = 0o444;
@@ -85,8 +85,8 @@ impl NewFolders {
     }
 }
 
-/// Creates `folder`. If `version-2` is a symbolic link, `folder` becomes a link to a new folder next to its target, so
-/// that the data stays on the device that the operator chose.
+/// Creates `folder`. If `version-2` is a symbolic link, the real folder is created next to that link's target, and
+/// `folder` becomes a link to it. This keeps the data on the device that the operator chose.
 fn create_folder(folder: &Path) -> io::Result<()> {
     let place = folder.with_file_name(APACHE_FOLDER);
     if place.is_symlink() {
@@ -133,8 +133,9 @@ impl Target for NewFolders {
 
 /// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
 ///
-/// Apache must not start from a partial export after a power cut, and it refuses a log without snapshots. So with a
-/// separate `dataLogDir`, the old snapshots are moved first and the new ones last.
+/// Apache must not start from a partial export after a power cut. The order of the renames ensures this, because Apache
+/// refuses to start with a log but no snapshots. With a separate `dataLogDir`, the old snapshots are moved away first,
+/// and the new snapshots are moved into place last.
 pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     for folder in folders {
         let own = folder.with_file_name(FOLDER);

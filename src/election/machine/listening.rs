@@ -1,7 +1,9 @@
-//! A server that cannot prove its history listens before it votes.
+//! A server that cannot prove that its history is complete *listens* first: it collects the other servers' votes before
+//! it votes itself.
 //!
-//! It may be new, or it may have lost its disk with writes that it acknowledged. Then its vote could elect a leader without these writes
-//! (ZOOKEEPER-2325). Only the other servers can tell. So it first sends a vote that nobody counts ([`LOST`]), and their answers decide:
+//! Such a server may be new, or it may have lost its disk with writes that it acknowledged. In the second case, its
+//! vote could elect a leader without these writes (ZOOKEEPER-2325). Only the other servers know which case applies. So
+//! it first sends a vote that no server counts ([`LOST`]), and their answers decide:
 //!
 //! - A quorum has answered, and no answer shows ensemble data: the ensemble is new. The server votes normally, but
 //!   first gives the remaining voters time to answer ([`PATIENCE_WAITS`]). A formerly standalone server with all the
@@ -45,8 +47,9 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
     vote.state != ServerState::Looking || has_history(vote, promised)
 }
 
-/// Whether this vote shows a history that a leader has started. An epoch without transactions does not count if this
-/// server has accepted it too. In that case, the first leader of a new ensemble failed before writing anything.
+/// Whether this vote shows a history that a leader has started. An epoch without transactions does not count as a
+/// history if this server has accepted that epoch too. It only means that the first leader of a new ensemble failed
+/// before writing anything.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)

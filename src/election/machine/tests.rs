@@ -431,7 +431,7 @@ fn votes_of_the_same_round_count_with_those_that_decided() {
     let mut election = started(options(1, plain(5, 0)));
     election.handle(at(1), ServerId(2), &says(Looking, 5, 9, 1));
     election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 1));
-    // We took over 5's candidate from 2, so 1, 2 and 5 are a quorum, and 5 leads.
+    // This server has adopted candidate 5 from server 2's vote. So 1, 2 and 5 are a quorum, and 5 leads.
     assert_eq!(outcome(&mut election), Some((5, Following)));
 }
 

@@ -65,7 +65,7 @@ impl Servers {
     fn new(options: &Options) -> Self {
         let mut bench = Bench::with(options.clone());
         bench.authenticate("bob:secret");
-        // A standalone server would log create2 in a multi unchanged.
+        // Act as an ensemble member, which logs create2 in a multi as create. A standalone server would not.
         bench.pipeline.ensemble = member();
         let (mut of_bench, mut leader, mut of_leader) = (follower(options), follower(options), follower(options));
         for pipeline in [&mut of_bench, &mut leader, &mut of_leader] {
@@ -182,7 +182,7 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // The bound may include a sequence number, a TTL, unused identities and a duplicate entry, but little else.
+    // The bound may overestimate by a sequence number, a TTL, unused identities and a duplicate entry, but little else.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
 }
@@ -267,8 +267,8 @@ fn apaches_leader_gives_no_zxid_to_what_it_cannot_read() {
     assert_eq!(pipeline.zxid(), Zxid(1));
 }
 
-/// An Apache leader's snapshot may be newer than its zxid. Digest mismatches are ignored until those transactions are
-/// applied.
+/// An Apache leader's snapshot may include effects of transactions after its zxid. Digest mismatches are ignored until
+/// those transactions have been applied.
 #[test]
 fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
     let mut bench = Bench::new();

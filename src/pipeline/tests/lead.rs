@@ -46,7 +46,7 @@ fn owners_of_learners_are_no_connections() {
     for link in [0, 1, u32::MAX] {
         assert_eq!(Owner::learner(link).as_learner(), Some(link));
     }
-    // The replica packs a connection as its shard, a nonzero generation and its slot.
+    // The replica encodes a connection's shard, its nonzero generation and its slot in one number.
     let connections = [0x0000_0001_0000_0000, 0xFF00_0001_0000_0000, 0xFFFF_FFFF_FFFF_FFFF, 1];
     assert!(connections.iter().all(|owner| Owner(*owner).as_learner().is_none()));
 }
@@ -333,8 +333,8 @@ fn who_stands_down_keeps_what_is_in_the_log() {
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
     assert_eq!(bench.pipeline.sessions().owner(other), None);
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
-    // An epoch without a transaction does not change the zxid, because the next leader's zxid may be from an older
-    // epoch.
+    // After an epoch without transactions, the zxid returns to that of the last transaction. It must not stay in the
+    // new epoch, because the next leader's zxid may be from an older one.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
     bench.pipeline.step_down(MONO);
     assert_eq!(bench.pipeline.zxid(), last);
@@ -427,7 +427,7 @@ fn lists_that_grow_are_foretold() {
     let mut bodies = [(OpCode::CREATE, Vec::new()), (OpCode::MULTI, Vec::new())];
     request.encode(OpCode::CREATE, &mut bodies[0].1);
     encode_multi(&ops, &mut bodies[1].1);
-    // If a client has many identities, each is stored only once for all `auth` entries.
+    // If a client has many identities, the `auth` entries are merged, so that each identity is stored only once.
     for (users, len_min) in [(0..12, 5_000), (12..400, 15_000)] {
         for user in users {
             bench.authenticate(&format!("user-{user}:secret"));

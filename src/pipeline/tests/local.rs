@@ -128,7 +128,7 @@ fn ephemeral_on_local_session() {
     let Txn::Multi(subs) = outcome.record().txn else { panic!("a multi") };
     assert_eq!(subs[1].txn, Txn::Error { err });
 
-    // The leader only knows that the session is not its own, so the learner determines the error.
+    // The leader cannot tell that the session is local to a learner, so the learner determines the error.
     let mut learner = local(ensemble, false);
     let (to, reply) = route(&mut learner, OpCode::CREATE, &body);
     assert_eq!(to, Route::Forward { upgrade_ms: None, refused: Some(err) });
@@ -149,7 +149,7 @@ fn ephemeral_on_local_session() {
     let forwarded = Request { op: OpCode::CREATE, body: &plain, ..forwarded };
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &forwarded, &mut sink).err, ErrorCode::OK);
-    // An unknown session with an id that the leader assigned was the leader's own, and has ended.
+    // If the leader assigned the id of an unknown session, it cannot be a learner's local session, so it has ended.
     let own = Request { session: SessionId(bench.session.0 + 99), ..forwarded };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &own, &mut sink).err, ErrorCode::SESSION_EXPIRED);
 }

@@ -8,9 +8,10 @@ use crate::replica::message::{Connect, ConnectionId, ToShard};
 use crate::session::{Owner, SessionError};
 use crate::time::Instant;
 
-/// Closes the connection if its client has seen a later zxid, and so would read older state here. Returns whether it
-/// did. `epoch_start` is the first zxid of the epoch being served: this server has every earlier write that a client can
-/// have seen.
+/// Closes the connection if its client has seen a later zxid than this server has published, because the client would
+/// read older state here. Returns whether it did. `epoch_start` is the first zxid of the epoch being served. A client
+/// whose zxid is not above `epoch_start` is never ahead, because this server has every write of earlier epochs that a
+/// client can have seen.
 pub(crate) fn close_if_ahead(core: &mut Core, connect: &Connect, epoch_start: Zxid) -> bool {
     let is_ahead = connect.last_zxid_seen > core.published().zxid().max(epoch_start);
     if is_ahead {

@@ -1,4 +1,5 @@
-//! The batches that are launched but not yet published, and the version that clients see.
+//! The batches that are *launched* (closed and handed to the log) but not yet published, and the version that clients
+//! see.
 
 use std::collections::VecDeque;
 

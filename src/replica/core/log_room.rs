@@ -3,8 +3,8 @@
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// Space that the log must offer in addition to its longest record, regardless of its segment size. Otherwise that
-/// record and all later ones could wait forever.
+/// Space that the log must offer in addition to its longest record, regardless of its segment size. With less, a record
+/// of that length might never be admitted, and would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
 /// The space that the log guarantees and the space used, both as total batch cost since the start.

@@ -1,5 +1,6 @@
-//! The life of a snapshot: it is claimed when a batch is launched, waits for that batch's commit and for the local log,
-//! and is then written. Only one runs at a time.
+//! Tracks a snapshot through its stages. When a snapshot is due, the next batch to be launched *claims* it: that
+//! batch's version will be saved. The snapshot then waits until the batch is committed and durable in the local log,
+//! and is finally written. Only one snapshot runs at a time.
 
 use super::snapshot_trigger::SnapshotTrigger;
 use crate::ids::{SessionId, Zxid};

@@ -21,7 +21,7 @@ use crate::storage::log::Batch;
 use crate::time::Instant;
 use crate::tree::Version;
 
-/// The log counts as full if a record of this length does not fit outside the reserve.
+/// The log counts as full if a record of this length does not fit without using the space reserved for sessions.
 const SMALL_RECORD_LEN: usize = 4096;
 
 /// The state that every server has, and the queue of actions for the caller.
@@ -188,8 +188,9 @@ impl Core {
         self.open.reply(connection, kind);
     }
 
-    /// Prepares the open segment for a connection's next write. Starts a new segment if the open one holds the
-    /// connection's previous write and reads need the state between the two writes (`after_read`).
+    /// Prepares the open segment for a connection's next write. `after_read` means that the client has reads queued
+    /// between its previous write and this one, which must see the state between the two. If the open segment holds
+    /// that previous write, a new segment is started.
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
             let version = self.cut_segment_version();
@@ -289,8 +290,8 @@ impl Core {
         self.start_snapshot_if_logged();
     }
 
-    /// After a gap in the lease, the sessions that end in `segments` may have ended long ago. Their connections are
-    /// closed without the pending responses.
+    /// Closes the connections of the sessions that end in `segments`, without sending their pending responses. This is
+    /// used when the lease has expired, because those sessions may then have ended long ago.
     fn turn_away_ended(&mut self, segments: &[Segment]) {
         for reply in segments.iter().flat_map(|segment| &segment.replies).flatten() {
             if matches!(reply.kind, ReplyKind::Close | ReplyKind::Last(_)) {

@@ -1,11 +1,12 @@
 //! A member whose history may lack acknowledged writes: it has no data, or had none when it last joined.
 //!
-//! A member without data may be new, or may have lost its disk. It listens before it votes
-//! ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member first saves a mark
-//! that its history is in doubt, and then joins. Its acknowledgements count, but its vote counts neither in an election
-//! nor towards establishing an epoch. The member removes the mark when everything that the leader sent before UPTODATE
-//! is durable. It then has every write that it may have acknowledged earlier. That includes proposals of this epoch: a
-//! leader still counts acknowledgements from before the disk loss, and sends these proposals again before UPTODATE.
+//! A member without data may be new, or may have lost its disk. It collects the other servers' votes before it votes
+//! itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member first saves a
+//! mark that its history is in doubt, and then joins. Its acknowledgements count, but its vote counts neither in an
+//! election nor towards establishing an epoch. The member removes the mark when everything that the leader sent before
+//! UPTODATE is durable. It then has every write that it may have acknowledged earlier. That includes uncommitted
+//! proposals of the current epoch. They matter because the leader may still count the member's acknowledgements from
+//! before the disk loss, and the leader sends them again before UPTODATE.
 
 use super::context::Context;
 use super::options::MemberOptions;

@@ -150,8 +150,8 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
 /// The leader's snapshot is in memory but could not be saved, so reload the state from disk.
 fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     if cx.disk.complete_install(zxid) == Requester::LatestRole && role.has_leader() {
-        // Otherwise one leader after another would win with this server's vote and time out waiting for it (seed 757670
-        // of the simulator).
+        // Sit out the next election. Otherwise one leader after another would win with this server's vote and time out
+        // waiting for it to synchronize (seed 757670 of the simulator).
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }

@@ -22,7 +22,8 @@ const PATIENCE_TICKS_MAX: u32 = 512;
 
 /// Ticks for which a member initially sits out an election. This is long enough for the others to finish, but only a
 /// short delay if they need its vote. The time doubles with each abstention until the member serves again. The cap is
-/// twice `initLimit`, which is how long a leader elected with this member's vote would wait for the member.
+/// twice `initLimit`. That is the time that would be lost otherwise: a leader elected with this member's vote would
+/// wait that long for the member to join.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out, as a multiple of `finalizeWait`. With short ticks the election would otherwise still be
 /// running, and a returning member with the highest id would win (seed 1019931 of the simulator).

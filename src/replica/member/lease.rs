@@ -1,8 +1,9 @@
 //! The lease: the deadline until which shards may answer clients without asking the replica.
 //!
-//! Every member has a lease, which its leader or its quorum renews with each ping. A member that was suspended (SIGSTOP, a migrated virtual
-//! machine) or partitioned may have been replaced, and its clients' sessions may have expired. Each shard checks the lease by its own
-//! clock, and delays answers after it has expired until it is renewed or the member steps down.
+//! Every member has a lease, which its leader or its quorum renews with each ping. A member that was suspended
+//! (SIGSTOP, a migrated virtual machine) or partitioned may have been replaced, and its clients' sessions may have
+//! expired. Each shard checks the lease by its own clock. Once the lease has expired, the shard holds back its answers
+//! until the lease is renewed or the member steps down.
 
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ pub(crate) struct Lease {
     gap_start: Option<Instant>,
 }
 
-/// A period of more than a tick without a lease. A shorter gap cannot expire a session, because a waiting connection
-/// counts as active.
+/// A period of more than a tick without a lease, during which the shards answer no client. Shorter periods are ignored.
+/// They cannot make a session expire, because a connection that waits for an answer counts as active.
 pub(super) enum Gap {
     None,
     Open,
@@ -39,7 +40,8 @@ impl Lease {
     }
 
     /// Stores the lease that the role has confirmed, at the end of a turn. The lease is not extended while a
-    /// reconfiguration holds back committed transactions (`is_held_back`), because they may end sessions.
+    /// reconfiguration holds back committed transactions (`is_held_back`). Those transactions may end sessions that the
+    /// shards still treat as alive.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
         if confirmed <= self.until || !is_held_back() {
@@ -50,8 +52,9 @@ impl Lease {
         }
     }
 
-    /// Called at each tick of a leader. Reports [`Gap::Closed`] once per gap. A gap counts as open for at most
-    /// `syncLimit`, so that dead sessions still expire if the quorum is always too slow for a lease.
+    /// Called at each tick of a leader, which expires no sessions during a gap. Reports [`Gap::Closed`] once per gap. A
+    /// gap counts as open for at most `syncLimit`, so that dead sessions still expire if the quorum is always too slow
+    /// to renew the lease.
     pub(super) fn track_gap(&mut self, now: Instant, options: &MemberOptions) -> Gap {
         if now <= self.until {
             return self.gap_start.take().map_or(Gap::None, |start| Gap::Closed(now.since(start)));

@@ -58,10 +58,10 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     }
 }
 
-/// The configuration in `/zookeeper/config`, if it is newer than this server's files (which may be lost, replaced or
-/// not writable). It counts as proposed, because the log does not show whether it was committed. It is ignored if the
-/// data was copied from other machines, because this server must not connect to them. Data that the leader has just
-/// sent is exempt from this check.
+/// The configuration in `/zookeeper/config`, if it is newer than the one in this server's configuration files. That
+/// happens if the files were lost, replaced or not writable. The configuration counts as proposed, because the log does
+/// not show whether it was committed. It is ignored if its addresses show that the data was copied from other machines,
+/// because this server must not connect to them. That check is skipped for data that the leader has just sent.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

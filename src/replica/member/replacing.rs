@@ -35,9 +35,9 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
     }
 }
 
-/// Returns the version to save. That version keeps the configuration written by the last reconfiguration, even if it is
-/// not active yet. If this server cannot save its configuration files, it recovers the configuration from the saved
-/// version on restart.
+/// Replaces the in-memory state, and returns the version to save as a snapshot. In that version, `/zookeeper/config`
+/// still holds the last reconfiguration, even if it is not active yet. So a server that cannot save its configuration
+/// files recovers that configuration from the snapshot on restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

@@ -893,9 +893,9 @@ fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// A log that does not reach back to the truncation point must be replaced by a snapshot. The server hides its history
-/// to request the snapshot, but must not keep hiding it from later leaders. Otherwise the only other remaining server
-/// would never have a quorum (seed 452268).
+/// A log that does not reach back to the truncation point must be replaced by a snapshot. To request the snapshot, the
+/// server hides its history, and then does not count towards a new leader's quorum. So it must not keep hiding the
+/// history from later leaders. Otherwise the only other remaining server would never have a quorum (seed 452268).
 #[test]
 fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
     let mut world = World::new();

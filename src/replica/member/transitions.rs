@@ -11,8 +11,8 @@ use crate::replica::message::Standing;
 use crate::wire::election::ServerState;
 use crate::zab;
 
-/// Starts an election once all storage writes are durable, because a vote promises that the log has its zxid. Returns
-/// whether it started one.
+/// Starts an election once all storage writes are durable, because the zxid in a vote must be on disk. Returns whether
+/// it started one.
 pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -> bool {
     if !matches!(role, Role::Settling) {
         return false;
@@ -39,7 +39,7 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
     cx.handover.note_outcome(outcome, cx.options.my_id);
-    // A member without a vote must not count towards establishing a leader's epoch either.
+    // A member that has refused a leader has no vote. Requesting a snapshot also keeps it out of the epoch's quorum.
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {

@@ -1,9 +1,10 @@
 //! Session expiry, and sessions whose end takes several transactions.
 //!
-//! One turn deletes no more ephemerals than a single transaction may delete. The next turn starts when this turn's
-//! transactions are published, so other requests run in between and the shards do not lag far behind. A session with
-//! more ephemerals waits in a queue for its next turn, so that it does not delay the others. Close requests of smaller
-//! sessions share a budget of the same size, and are queued once the budget is used up.
+//! Sessions are closed in *turns*. One turn deletes no more ephemerals than a single transaction may delete. The next
+//! turn starts when this turn's transactions are published, so other requests run in between and the shards do not lag
+//! far behind. A session with too many ephemerals for one turn waits in a queue for its next turn, so that it does not
+//! delay the others. Close requests of smaller sessions bypass the queue until they have together deleted one turn's
+//! worth of ephemerals. Further requests are then queued too.
 
 use super::endings::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -43,7 +44,8 @@ pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: Se
     true
 }
 
-/// Whether a large close may currently be split into several transactions. A full log has space for at most one record.
+/// Whether closing a session with many ephemerals may currently be split into several transactions. It may not on a
+/// full disk, where the log has space for at most one record.
 fn takes_steps(primary: &impl Primary, core: &Core) -> bool {
     !core.room().is_disk_full() && primary.can_end_in_steps()
 }

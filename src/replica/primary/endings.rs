@@ -28,7 +28,8 @@ pub(crate) struct Endings {
     /// Ephemerals deleted by close requests that bypassed the queue, in transactions after `spent_after`.
     spent: usize,
     spent_after: Zxid,
-    /// Sessions that had timed out at this instant expire, unless they are touched before their turn.
+    /// The cutoff time for expiry. Sessions that had timed out by then expire, unless they are touched before their
+    /// turn.
     due: Instant,
     /// The log had no space for the last session tried. Retry when there is more space, or at the next tick.
     waits_for_room: bool,
@@ -54,8 +55,9 @@ impl Endings {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
 
-    /// Charges `ephemerals` to the `budget` for closes that bypass the queue. Returns false if too little is left. The
-    /// budget is renewed when the first close charged to it is published. `last` is the newest transaction.
+    /// Charges `ephemerals` to the `budget` for session closes that bypass the queue. Returns false if too little of
+    /// the budget is left. The budget is renewed once the first close that was charged to it has been published. `last`
+    /// is the newest transaction.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
         if self.spent == 0 || published > self.spent_after {
             (self.spent, self.spent_after) = (ephemerals, last);

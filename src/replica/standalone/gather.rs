@@ -1,13 +1,14 @@
 //! Adaptive group commit: briefly delays a batch when clients are likely to write again.
 //!
-//! Clients that write sequentially split into two alternating groups. One group's writes collect while the other's
-//! batch is in flight, so each client waits for two disk syncs. If the clients just answered write again in less time
-//! than a sync takes, waiting for them is faster. One sync then serves all, and the device does half the work.
+//! Clients that each wait for one response before their next write tend to split into two alternating groups. One
+//! group's writes collect while the other's batch is in flight, so each client waits for two disk syncs. If the clients
+//! that were just answered write again in less time than a sync takes, waiting for them is faster. One sync then serves
+//! both groups, and the device does half the work.
 //!
 //! So the next batch is held until it has grown by the number of records just answered. The delay is capped at 80% of
-//! the previous batch's duration, because waiting for a whole sync gains nothing. The prediction fails with think time,
-//! with a fixed request rate, or with more requests than the cores can handle in that time. Batches are then held less
-//! and less often, down to one in [`SKIP_MAX`].
+//! the previous batch's duration, because waiting for a whole sync gains nothing. The expected writes do not arrive in
+//! time if clients pause between requests, send at a fixed rate, or send more requests than the cores can handle in
+//! that time. After such failed predictions, batches are held less and less often, down to one in [`SKIP_MAX`].
 //!
 //! Large batches are not held: the cores are busy then, and the disk works in parallel.
 //!
@@ -24,8 +25,9 @@ const HOLD_MAX: Duration = Duration::from_micros(500);
 const RECORDS_MAX: u64 = 16;
 /// Maximum number of batches that skip the delay after failed predictions.
 const SKIP_MAX: u32 = 512;
-/// Consecutive correct predictions needed to halve the backoff. If every second prediction fails, the losses exceed the
-/// gains. Two clients, one slightly faster than a sync and one slightly slower, would lose 20% of their throughput.
+/// Consecutive correct predictions needed to halve the backoff. One is not enough, because the losses exceed the gains
+/// if every second prediction fails. For example, take two clients, of which one needs slightly less time than a sync
+/// to write again, and the other slightly more. They would lose 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.

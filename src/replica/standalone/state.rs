@@ -132,7 +132,7 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // Clients receive Apache's passwords now, and the next start may use the key again.
+        // Without key support, clients get Apache's passwords. Withdraw the key, or the next start may use it again.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

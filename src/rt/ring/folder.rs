@@ -171,8 +171,8 @@ impl LockedFolder {
     }
 }
 
-/// Closing the file is not enough. If another thread is starting a child process, the child shares the lock until it
-/// calls exec, and an immediate restart would find the folder in use.
+/// Unlocks the folder explicitly, because closing the lock file is not enough. If another thread is starting a child
+/// process, the child shares the lock until it calls exec. An immediate restart would then find the folder in use.
 impl Drop for LockedFolder {
     fn drop(&mut self) {
         let _ = self.lock.unlock();
@@ -187,8 +187,9 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// Makes the next read come from the device. After a failed sync, the page cache keeps the written data and marks it
-/// clean. The next process would trust that data, sync it without effect, and lose it in a power failure.
+/// Drops a file from the page cache, so that the next read comes from the device. After a failed sync, the page cache
+/// keeps the written data and marks it clean, although it is not on disk. The next process would read and trust that
+/// data. Its own sync would skip the clean pages, so a power failure would lose them.
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {
     // Unsynced data from a killed process is valid, so save it first.
     file.sync_data()?;

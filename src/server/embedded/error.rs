@@ -27,7 +27,8 @@ pub struct Error {
     kind: Box<ErrorKind>,
 }
 
-/// Prints the message, because `unwrap` and a `main` that returns the error use this form.
+/// Prints the same message as `Display`, because `unwrap` and a `main` that returns the error both print the `Debug`
+/// form.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -62,8 +62,9 @@ pub(super) struct Running {
     pub(super) session: Option<Arc<Session>>,
 }
 
-/// The session that the handles use for their requests. Dropping it sends nothing: a server that crashes must not first
-/// log the end of a session, and a member without a leader would not respond.
+/// The session that the handles use for their requests. Dropping it sends no `closeSession`, for two reasons. A
+/// simulated crash must not first write the end of a session to the log, and a member without a leader would not
+/// respond.
 pub(super) struct Session {
     /// `None` only during drop.
     client: Option<Client>,
@@ -105,8 +106,8 @@ impl Group {
         drop(session);
         end(server);
         drop(running);
-        // If this was the leader, the other members are about to close their connections. A write on one of them would
-        // have an unknown outcome. A new session opens only when there is a leader again.
+        // If this server was the leader, the other members are about to close their client connections. A write on such
+        // a connection would have an unknown outcome. So drop the sessions: new ones open only under a new leader.
         for node in &self.nodes {
             if let Some(running) = node.running().as_mut() {
                 running.session = None;
@@ -121,7 +122,7 @@ impl Group {
     /// Waits for a leader and returns its index. A standalone server is its own leader.
     pub(super) fn leader(&self, timeout: Duration) -> Result<usize, Error> {
         let is_leading = |node: &Node| matches!(node.mode().as_deref(), Some("leader" | "standalone"));
-        // A leader reports its mode for a moment after it has lost its quorum.
+        // A leader that has lost its quorum still reports itself as leader for a moment.
         self.wait_for(timeout, || self.nodes.iter().position(is_leading).filter(|_| self.has_quorum()))
     }
 
@@ -202,7 +203,8 @@ impl Node {
         self.running().as_ref().is_some_and(|running| !running.server.has_ended())
     }
 
-    /// If the server has stopped unexpectedly, joins its threads and returns the cause. It is then not running.
+    /// If the server has stopped unexpectedly, joins its threads and returns the cause. Afterwards the server counts as
+    /// not running.
     fn check_not_failed(&self) -> Result<(), ErrorKind> {
         match self.running().take_if(|running| running.server.has_ended()) {
             Some(running) => Ok(running.server.wait()?),

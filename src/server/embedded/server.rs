@@ -14,8 +14,8 @@ use crate::server::node::Server;
 use crate::server::options::FRAME_BYTES_MAX;
 use crate::wire::stat::Stat;
 
-/// The highest version of a new znode. The protocol creates znodes with version 0, and each further version takes one
-/// more operation in the transaction.
+/// The highest version with which a znode can be created. The protocol creates znodes with version 0, and each further
+/// version takes one more operation in the transaction.
 const CREATE_VERSION_MAX: i32 = 1000;
 
 /// An upper bound on the bytes that one operation needs in a request, besides its path and data.
@@ -164,7 +164,8 @@ impl ZookeeperServer {
         self.node().call(self.group.settings.timeout, request)
     }
 
-    /// A member first syncs with its leader. A read changes nothing, so it is retried if the connection is lost.
+    /// Runs a read. An ensemble member first syncs with its leader. A read changes nothing, so it is retried if the
+    /// connection is lost.
     fn read<T>(&self, path: &str, request: impl Fn(&Client) -> Result<T, client::Error>) -> Result<T, ErrorKind> {
         let begun = clock::now();
         loop {

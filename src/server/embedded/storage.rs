@@ -107,8 +107,8 @@ impl Storage {
         self.write(|tree| tree.delete(path)).map_err(|kind| Error::new("delete", path, kind))
     }
 
-    /// Closes the storage cleanly. Dropping it loses no data either. But after a clean close, recovery can also tell
-    /// corruption of the last write from a torn write.
+    /// Closes the storage cleanly. Dropping the storage loses no data either. A clean close has one advantage: if the
+    /// last write is later found damaged, recovery knows that this is corruption and not a torn write.
     ///
     /// # Errors
     /// [`ErrorKind::Storage`].
@@ -116,8 +116,8 @@ impl Storage {
         self.tree.close().map_err(|error| Error::new("close the storage in", self.directory.display(), error))
     }
 
-    /// Leaves no disk operation in flight after `change`. The kernel cancels a thread's operations when that thread
-    /// exits, and the next call may come from another thread.
+    /// Runs `change`, and makes sure that no disk operation is still in flight afterwards. The kernel cancels a
+    /// thread's operations when that thread exits, and the next call may come from another thread.
     fn write<T>(&mut self, change: impl FnOnce(&mut DurableTree) -> Result<T, OperationError>) -> Result<T, ErrorKind> {
         let changed = change(&mut self.tree);
         self.tree.finish_io()?;

@@ -1,4 +1,5 @@
-//! Samples the send queue and the acknowledgments of each learner. One sample of each kind is in progress at a time.
+//! Measures two delays for each learner: the time that data waits in its send queue, and the time until it acknowledges
+//! a proposal. Both are sampled, with one measurement of each kind in progress at a time.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use crate::replica::{LearnerRank, Replica};
 use crate::server::peers::{Peers, SendQueue};
 use crate::time::Instant;
 
-/// Beyond this many learners, only voters are added. With `zoo.quorum.acceptUnknown`, peers choose their own ids.
+/// Once this many learners have metrics, only voters are added. The limit is needed because with
+/// `zoo.quorum.acceptUnknown`, peers choose their own ids.
 const LEARNERS_MAX: usize = 32;
 
 #[derive(Default)]

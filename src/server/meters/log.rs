@@ -10,7 +10,8 @@ use crate::time::Instant;
 
 #[derive(Default)]
 pub(super) struct LogMeter {
-    /// Batches that are not durable yet. Their number is bounded by the space that the log grants.
+    /// Batches that are not durable yet. Their number is bounded, because the replica can only fill the disk space that
+    /// the log has granted it.
     pending: VecDeque<Pending>,
     pending_records: u64,
 }

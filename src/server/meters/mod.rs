@@ -1,6 +1,7 @@
 //! Metrics of the write path that only `mntr` reports. They exist only if that command is allowed.
 //!
-//! The replica's shell feeds them once per turn or batch, with clock readings that it already has.
+//! The replica's event loop (`replica_shell`) updates them once per turn or batch. It reuses timestamps that it already
+//! has, so they need no extra clock reads.
 
 mod learners;
 mod log;
@@ -34,7 +35,7 @@ pub(super) struct Meters {
     turn: Turn,
 }
 
-/// One turn of the shell: it handles events, then launches a batch and performs the actions.
+/// One pass of the replica's event loop: it handles events, then starts a batch and performs the replica's actions.
 #[derive(Default)]
 struct Turn {
     handled_at: Instant,
@@ -60,7 +61,7 @@ impl Meters {
         self.log.durable(&mut self.figures, through, took, now);
     }
 
-    /// The log is truncated or replaced, so pending batches may never be reported as durable.
+    /// Called when the log is truncated or replaced. The pending batches may then never be reported as durable.
     pub(super) fn log_replaced(&mut self) {
         self.log = LogMeter::default();
     }

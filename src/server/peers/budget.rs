@@ -1,14 +1,15 @@
 //! Limits the total size of the send queues of non-voting learners, separately for observers and for servers that no configuration names.
 //!
 //! Each connection queues its own copy of every proposal or commit. Many learners that do not read would therefore
-//! multiply the memory of each write, even with a limit per connection. So learners of one rank share a budget, and
-//! never use the budget of a higher rank.
+//! multiply the memory of each write, even with a limit per connection. So all learners of one rank (observer or
+//! unknown server) share a budget. They never use the budget of a higher rank.
 
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;
 
-/// Maximum bytes queued for all servers outside the configuration together. By default the leader's in-memory history
-/// has the same size, so a server that is disconnected at this limit can usually resume with a DIFF.
+/// Maximum total of bytes queued for all servers outside the configuration. By default the leader's in-memory history
+/// has the same size. So when a server is disconnected at this limit, the history usually still has the transactions
+/// that it missed, and it can resume with a DIFF.
 pub(super) const STRANGERS_BYTES_MAX: usize = 64 << 20;
 
 /// The size of one learner's send queue.

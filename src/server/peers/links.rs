@@ -120,7 +120,7 @@ impl Links {
             match listener.accept().await {
                 Ok(accepted) => {
                     self.opened(Rc::new(Stream::adopt(accepted)));
-                    // The replica limits the number of links: it knows which of them can be closed.
+                    // Wait for the replica. It limits the number of links, because it knows which ones can be closed.
                     self.events.taken().await;
                 }
                 Err(error) => {
@@ -248,8 +248,8 @@ impl Links {
         }
     }
 
-    /// Closes links whose rank exceeds its queue budget. Unknown servers share `strangers_max`, and observers share the
-    /// limit of one link.
+    /// Closes links if the learners of one rank together exceed their budget for queued bytes. All unknown servers
+    /// share `strangers_max`. All observers share a budget that equals the limit for a single link.
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank, strangers_max: usize) {
         self.limit_ending(strangers_max);
         let observers_max = self.options.link_bytes_max;
@@ -272,7 +272,8 @@ impl Links {
         }
     }
 
-    /// Bounds the queues of closed links. A learner that keeps reconnecting leaves such a queue each time.
+    /// Limits the unsent bytes that closed links still hold. A learner that keeps reconnecting leaves such a queue
+    /// behind each time.
     fn limit_ending(&self, bytes_max: usize) {
         let mut ending = self.ending.borrow_mut();
         ending.retain(|outbox| outbox.queue_bytes() > 0);

@@ -11,8 +11,8 @@
 //! | `address` | host names and ports |
 //! | `view` | the current members |
 //!
-//! Bytes pass through unchanged; the protocol cores frame and decode them. Reads have no timeouts here. The replica
-//! detects silent peers, so that the simulator has the same timeouts.
+//! Bytes pass through unchanged; the protocol cores frame and decode them. Reads have no timeouts here. Instead, the
+//! replica detects silent peers, so that the same timeout logic also runs in the simulator.
 
 mod address;
 mod budget;
@@ -88,7 +88,7 @@ impl Peers {
     }
 
     /// The network part of [`Action::Configure`](crate::replica::Action::Configure). A changed quorum port takes effect
-    /// when the replica next opens it, because a leader whose address changes steps down.
+    /// when the replica next opens the port. That is soon enough, because a leader whose address changes steps down.
     pub(super) fn configure(&self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         self.view.configure(self.my_id, committed, last_seen);
         self.votes.configured();

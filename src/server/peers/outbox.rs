@@ -1,8 +1,8 @@
 //! The ordered send queue of one connection: packets, streams (snapshots and log ranges), and finally the close.
 //!
-//! A turn's packets are sent with one system call. Only streams and data that the kernel does not accept at once need a
-//! task. The queue is bounded in bytes. A peer that reads too slowly is disconnected and synchronizes again later,
-//! which is cheaper than buffering for it.
+//! All packets of one turn are sent with one system call. A writer task is only needed for streams, and for data that
+//! the kernel does not accept at once. The queue is bounded in bytes. A peer that reads too slowly is disconnected and
+//! synchronizes again later, which is cheaper than buffering for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -187,8 +187,8 @@ impl Outbox {
         }
     }
 
-    /// Removes and joins the packets at the head of the queue; `None` if no packet is first. They still count in
-    /// `queue_bytes`.
+    /// Removes the packets at the head of the queue and joins them into one buffer. Returns `None` if the queue does
+    /// not start with a packet. The removed bytes still count in `queue_bytes`.
     fn next_bytes(&self) -> Option<Vec<u8>> {
         let mut queue = self.queue.borrow_mut();
         let Some(Item::Bytes(bytes)) = queue.front_mut() else { return None };
@@ -237,14 +237,14 @@ impl Outbox {
 
     async fn write_stream(&self, mut start: Start, told: &mut Instant) -> io::Result<()> {
         let mut stream = loop {
-            // A closed connection must not take a stream that others wait for.
+            // The number of streams is limited, so do not start one for a closed connection.
             if self.is_cut.get() {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             match start() {
                 Ok(Some(stream)) => break stream,
                 Ok(None) => {
-                    // Report progress, because the learner did not cause this delay.
+                    // Report progress, so that the learner does not time out: it did not cause this delay.
                     self.tell_progress(told, false);
                     sleep(START_PAUSE).await;
                 }

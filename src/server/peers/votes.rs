@@ -35,8 +35,8 @@ use crate::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, Hel
 /// trip.
 const HANDSHAKES_MAX: usize = 64;
 
-/// Maximum number of peers outside the configuration; a new one evicts the oldest. They need to learn the leader,
-/// because a server follows before it is added.
+/// Maximum number of peers outside the configuration; a new one evicts the oldest. Such peers must be able to find the
+/// leader, because a joining server follows the leader before it is added to the configuration.
 const STRANGERS_MAX: usize = 16;
 
 /// Maximum number of votes processed per read. The newest are kept.
@@ -49,10 +49,12 @@ const BURST_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How long to wait for a server to dial back. Dialing it again would close the connection that it opens.
+/// How long to wait for a server with a larger id to dial back. Dialing that server again too early would close the
+/// connection that it is opening.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Concurrent dials per server. The second starts if the server proves reachable while the first is pending.
+/// Maximum number of concurrent dials per server. A second dial starts if the server turns out to be reachable while
+/// the first dial is still pending.
 const DIALS_MAX: usize = 2;
 
 /// Connections to the election port that may wait to be accepted.
@@ -93,13 +95,15 @@ struct Peer {
     connection: Option<Rc<Connection>>,
     /// The task that dials, if there is one.
     dialler: Option<Rc<Signal>>,
-    /// Each running dial holds a reference and sets the signal when it ends. A counter would not work: if a server is
-    /// removed and added again, its old dials must not count in its new entry.
+    /// Tracks the running dials: each holds a reference to this signal and sets it when it ends. A plain counter would
+    /// not work. If a server is removed and added again, the dials from before the removal must not count in its new
+    /// entry.
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// For a server outside the configuration: the value of the connection counter when it connected.
+    /// Only for a server outside the configuration: the number of its connection, which shows which of these servers is
+    /// the oldest.
     came: u64,
 }
 
@@ -215,8 +219,8 @@ impl Votes {
         }
     }
 
-    /// Returns the addresses in `binds` that are already open and cannot be bound again, and new listeners for the
-    /// rest.
+    /// Splits `binds` in two. Returns the addresses on which this server already listens, which cannot be bound a
+    /// second time, and new listeners for the other addresses.
     async fn find_ports(&self, binds: &[Bind]) -> io::Result<(Vec<SocketAddr>, Vec<Listener>)> {
         let (mut kept, mut listeners) = (Vec::new(), Vec::new());
         for bind in binds {
@@ -293,7 +297,7 @@ impl Votes {
                 continue;
             }
             if !self.peers.borrow().get(&to).is_some_and(|peer| peer.is_dialled_by(&hurry)) {
-                // The result of the dial does not apply to the server's new entry.
+                // The server was removed, and perhaps added again, during the dial. The result no longer applies.
                 return;
             }
             let left_alone = match outcome.borrow_mut().take() {
@@ -649,7 +653,8 @@ async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
 }
 
 impl PeerOptions {
-    /// This server's handshake. It lists all addresses only if every server supports that (ZOOKEEPER-3720).
+    /// This server's handshake. It lists all of this server's addresses only if every server supports multiple
+    /// addresses (ZOOKEEPER-3720).
     fn hello(&self, own: Option<&Member>) -> Hello {
         let addresses = own.into_iter().flat_map(|member| &member.addresses);
         let mut room = HELLO_ADDRESSES_MAX;

@@ -169,7 +169,7 @@ impl Shell {
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
         let peers = self.output.peers.as_ref();
-        // Only a tick advances a member's timers. While ticks are suppressed, an overdue timer would make this loop spin.
+        // Only a tick fires a member's timers. Ignore them while ticks are suppressed, or this loop would spin.
         let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
@@ -177,7 +177,7 @@ impl Shell {
         if let Some(meters) = &mut self.output.meters {
             meters.end_turn(&self.replica, peers, self.woken, done);
         }
-        // A shard on this executor shares this task. The shard and the log may keep the task busy without a pause.
+        // Yield now and then: the log and a shard that shares this task can keep the task busy without a pause.
         let gave_way = self.shift.worked(done.since(self.woken)).await;
         let mut has_waited = false;
         let arrived = poll_fn(|cx| {

@@ -67,8 +67,9 @@ impl ClientPorts {
 
 impl Output {
     /// Performs all pending actions. A send waits while the receiver's inbox is full, which provides back-pressure.
-    /// This cannot deadlock. Shards keep draining their inboxes while they wait for the replica's. The log does not,
-    /// but its inbox is never full (`LOG_INBOX_MAX`).
+    /// This cannot deadlock. A shard keeps draining its own inbox while it waits for space in the replica's inbox. The
+    /// log thread does not drain its inbox while it waits, but that inbox is large enough never to fill up
+    /// (`LOG_INBOX_MAX`).
     pub(super) async fn perform(&mut self, replica: &mut Replica) {
         while let Some(action) = replica.poll_action() {
             match action {
@@ -102,7 +103,8 @@ impl Output {
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 
-    /// Adds the shell's metrics to an answer, and announces a new version before a shard receives it.
+    /// Prepares a message for a shard. Adds the shell's metrics to the answer for a four-letter command. If the message
+    /// carries a new version of the tree, announces that version before the shard receives it.
     fn prepare_for_shard(&mut self, shard: usize, message: &mut ToShard) {
         match message {
             ToShard::Answer(ask, gathered) => {
@@ -151,7 +153,8 @@ impl Output {
         }
     }
 
-    /// Lets the shards answer clients until `until`. The grant is ordered after all earlier messages to them.
+    /// Lets the shards answer clients until `until`. A shard applies the new lease only after it has processed all
+    /// messages that were sent before this call.
     pub(super) async fn grant_lease(&mut self, until: Instant) {
         if std::mem::replace(&mut self.lease, until) != until && self.shared.lease.grant(until) {
             for shard in &self.shards {

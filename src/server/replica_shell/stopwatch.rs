@@ -34,7 +34,8 @@ pub(super) struct Stopwatch {
     unavailable_since: Option<Instant>,
     /// When the leader was elected, until this server serves clients under it.
     elected_at: Option<Instant>,
-    /// Election times that are held until the role is known, because observers do not report them.
+    /// Election durations that are not recorded yet. They are kept here until the server's role is known, because
+    /// observers do not report them.
     elections: Tally,
     /// The last transaction that is durable.
     durable: Zxid,
@@ -117,7 +118,7 @@ impl Stopwatch {
     pub(super) fn commanded(&mut self, command: &Command) {
         match command {
             Command::Snapshot(_) => self.snapshot_begun = Some(clock::now()),
-            // Both cancel a running snapshot.
+            // Both commands cancel a running snapshot.
             Command::Truncate { .. } | Command::Install { .. } => self.snapshot_begun = None,
             _ => {}
         }

@@ -34,8 +34,8 @@ pub(super) fn look_ahead(view: &View, bytes: &[u8]) -> usize {
     taken
 }
 
-/// Returns the presumed path and the frame length of the first request. Nearly all requests begin with a path. For the
-/// others, the result matches no znode.
+/// Returns the path and the frame length of the first request. The path is a guess: nearly all requests begin with one.
+/// For any other request, the returned bytes match no znode.
 fn first_path(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let mut reader = Reader::new(bytes);
     let len = usize::try_from(reader.i32().ok()?).ok()?;

@@ -16,11 +16,13 @@ const ASKERS_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Askers {
-    /// Runs in progress, by ticket. A run may have no connections left.
+    /// Runs in progress, by ticket (the number that identifies a run). All connections of a run may have closed
+    /// meanwhile.
     begun: BTreeMap<u32, (Word, Vec<ConnectionId>)>,
     /// Connections that wait for the next run.
     waiting: Vec<(Word, ConnectionId)>,
-    /// Queries of the HTTP interfaces, by ticket. Their senders limit how many there are.
+    /// Queries of the HTTP interfaces, by ticket. There is no limit here, because the HTTP interfaces limit their own
+    /// queries.
     inspections: BTreeMap<u32, (Word, oneshot::Sender<Gathering>)>,
     next_ticket: u32,
 }

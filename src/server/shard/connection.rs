@@ -1,20 +1,21 @@
 //! The state of a client connection: its stage, its pending requests and its unsent responses.
 //!
 //! **Order.** A session's requests are answered in arrival order. A read is answered at once if no request is pending.
-//! After a pending write it waits in [`Connection::queue`]. It runs once the write is answered, against the version
-//! that contains the write.
+//! A read that follows a pending write waits in [`Connection::queue`]. It runs once the write is answered, against the
+//! version of the tree that contains the write.
 //!
-//! A potentially long read is not queued. The shard stops reading from the connection until the writes are answered,
-//! and then runs the read.
+//! A read that may take a long time is not queued. Instead, the shard stops reading from the connection until the
+//! writes are answered, and then runs the read.
 //!
 //! **Bounds.** The shard stops reading from a connection while its queue holds [`QUEUE_MAX`] requests,
-//! [`QUEUE_PAUSE_BYTES`] or [`WAITING_READS_MAX`] reads. It closes the connection at [`OUT_MAX_BYTES`] of output. Only
-//! watch events and the responses to queued reads can reach that limit.
+//! [`QUEUE_PAUSE_BYTES`] bytes or [`WAITING_READS_MAX`] reads. It closes the connection at [`OUT_MAX_BYTES`] of unsent
+//! output. Only watch events and the responses to queued reads can reach that limit.
 //!
-//! **Slow readers.** A client may send many requests before it reads the first response, and it pings while it reads
-//! slowly. At [`OUT_PAUSE_BYTES`] of unsent responses, its requests are no longer executed but are still read, up to
-//! [`READ_AHEAD_MAX`]. If it sends even more, up to [`OUT_AHEAD_BYTES`] of responses are prepared. Further requests
-//! stay in the socket, where their arrival still counts as a heartbeat.
+//! **Slow readers.** A client may send many requests before it reads the first response. A client that reads slowly
+//! also keeps sending pings. The shard handles both in three stages. At [`OUT_PAUSE_BYTES`] of unsent responses, it
+//! stops executing the client's requests, but still reads and buffers up to [`READ_AHEAD_MAX`] bytes of them. If the
+//! client sends even more, the shard executes requests again until [`OUT_AHEAD_BYTES`] of responses are unsent. After
+//! that, further requests stay in the socket, where their arrival still counts as a heartbeat.
 //!
 //! The [`Load`] bounds all connections of a shard together. If too many requests wait for the disk, the shard stops
 //! reading from connections that would add more. Reads that can be answered at once continue. If unsent responses and
@@ -56,16 +57,17 @@ pub(super) const OUT_REUSE_BYTES: usize = 64 << 10;
 /// Reading from a connection pauses at this many bytes of pending writes and queued reads.
 pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
-/// Reading from a connection pauses at this many queued reads. They are all answered when the write completes, even if
-/// the client does not read, and each response can hold a maximum-size znode. Long reads ([`read::is_long`]) are never
-/// queued: see [`Connection::waits_with_long_read`].
+/// Reading from a connection pauses at this many queued reads. The limit bounds memory: all queued reads are answered
+/// as soon as the write before them completes, even if the client is not reading. Each response can hold a maximum-size
+/// znode. Long reads ([`read::is_long`]) are never queued: see [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
 
 /// A connection's requests are not executed while this many response bytes are unsent.
 pub(super) const OUT_PAUSE_BYTES: usize = 1 << 20;
 
-/// The higher limit for a client that has also sent [`READ_AHEAD_MAX`] of requests. It probably sends all its requests
-/// before it reads a response, so the lower limit would cause a deadlock.
+/// The higher limit on unsent response bytes. It applies once [`READ_AHEAD_MAX`] bytes of the client's requests are
+/// buffered. Such a client probably sends all its requests before it reads a response, so the lower limit would cause a
+/// deadlock.
 pub(super) const OUT_AHEAD_BYTES: usize = 16 << 20;
 
 /// Maximum bytes of requests that are read ahead while the client is not reading its responses.
@@ -192,9 +194,9 @@ pub(super) struct Connection {
     pub(super) held_since: Option<Instant>,
     /// Reading is paused because of a limit of the whole shard.
     pub(super) waits_for_room: bool,
-    /// The next request is a potentially long read, so reading pauses while writes are pending. Queued reads of all
-    /// connections run together when a batch is published, and long ones would block the shard. This read runs in a
-    /// normal turn instead.
+    /// The next request is a read that may take a long time, so reading pauses until the pending writes are answered.
+    /// The read is not queued, because the queued reads of all connections run together when a batch is published. Long
+    /// reads would block the shard at that point, so this read runs in a normal turn instead.
     pub(super) waits_with_long_read: bool,
     /// This connection's contribution to [`Load::held`].
     held: usize,
@@ -220,7 +222,7 @@ pub(super) struct Connection {
     pub(super) given: Instant,
     /// When the pending new session was requested; `None` if a session is being resumed.
     pub(super) session_asked: Option<Instant>,
-    /// The client's last activity, and the last activity that was reported to the replica.
+    /// When the client was last active, and the latest such time that was reported to the replica.
     pub(super) heard: Instant,
     pub(super) heard_told: Instant,
     pub(super) since: WallTime,
@@ -330,9 +332,9 @@ impl Connection {
         }
     }
 
-    /// Whether the client counts as alive while its request waits for the lease. The client may wait for the response
-    /// before it pings again. But after a session timeout it must send something, or a dead client would keep its
-    /// locks.
+    /// Whether the client counts as alive while its request waits for the lease to be renewed. A client may wait for
+    /// the response before it pings again, so silence is tolerated for one session timeout. After that, the client must
+    /// send something. Otherwise a dead client would keep its session and its locks.
     pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
         self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
@@ -460,8 +462,8 @@ impl Connection {
         if let Some(tls) = &mut self.tls {
             tls.forget();
         }
-        // The writer drops its data as soon as it runs, because the socket is shut down. Counting that data until then
-        // would close other connections needlessly.
+        // Stop counting the writer task's data now: the socket is shut down, so the task drops it as soon as it runs.
+        // Counting it until then would close other connections needlessly.
         self.in_writer = 0;
         self.unfreed += self.read_ahead;
         self.load.unfreed.update(|bytes| bytes + self.read_ahead);

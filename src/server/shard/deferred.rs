@@ -1,8 +1,9 @@
-//! Output whose watch events are not copied yet.
+//! Connection output that refers to shared watch events instead of holding copies of them.
 //!
-//! One batch can cause millions of events: its changes times their watchers. So a large fan-out encodes each event
-//! once, into a [`Block`] that the watchers share. A watcher only notes its ranges, and copies them when its socket is
-//! ready. The order on a connection is fixed when the range is noted, so responses never overtake events.
+//! One batch can cause millions of events: the number of its changes times the number of their watchers. So a large
+//! fan-out encodes each event only once, into a [`Block`] that the watchers share. Each watcher records which byte
+//! ranges of the block it must send, and copies them when its socket is ready. A range takes its place in the
+//! connection's output when it is recorded, so responses never overtake events.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,7 +16,8 @@ use super::load::Load;
 /// The size of a block. It is also roughly the most that a connection copies between two yields.
 const BLOCK_BYTES: usize = 16 << 10;
 
-/// Whole event frames. The block counts towards the shard's [`Load`] once, until the last watcher has copied it.
+/// A buffer of complete event frames. It counts towards the shard's [`Load`] only once, however many watchers share it,
+/// and until the last watcher has copied its events.
 #[derive(Debug)]
 pub(super) struct Block {
     frames: RefCell<Vec<u8>>,
@@ -53,7 +55,8 @@ impl Drop for Block {
 enum Piece {
     /// Responses and events that only this connection gets.
     Own(Vec<u8>),
-    /// Events in a block. `pinned` is the block's size in the connection's first piece of it, and 0 in the others.
+    /// A range of events in a shared block. `pinned` makes each block count once per connection: it is the block's size
+    /// in the connection's first piece from that block, and 0 in later pieces.
     Shared { block: Rc<Block>, range: Range<usize>, pinned: usize },
 }
 

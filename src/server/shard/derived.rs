@@ -5,8 +5,8 @@ use crate::admin::figures::{Counter, Figures, Latency, Measure};
 use crate::latency::{Kind, Milestone, Stage};
 use crate::replica::message::{EnsembleReport, ReplicaReport, Standing};
 
-/// The derived metrics, from the merged `stats` of all threads. All others are declared, because Apache reports the
-/// metrics of other roles as zero.
+/// Computes the derived metrics from the merged `stats` of all threads. Every other metric is included with the value
+/// zero, because Apache also reports zero for metrics that belong to other roles.
 pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
     let mut figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
     let (reads, updates) = (stats.operations.of_kind(Kind::Read), stats.operations.of_kind(Kind::Update));

@@ -1,5 +1,5 @@
-//! Passes watch events to their watchers: as copies while a turn's output is small, and [shared](super::deferred)
-//! beyond that.
+//! Passes watch events to their watchers. While a turn's output is small, each watcher gets its own copy of an event.
+//! Beyond that, the events are [shared](super::deferred) between the watchers.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use super::connection::Stage;
 use super::deferred::{Block, Deferred};
 use super::{LENGTH_FIELD_LEN, State};
 
-/// Events are copied until a turn has this much output, which takes about 3 ms.
+/// Events are copied to each watcher until the turn has produced this many bytes. Copying this much takes about 3 ms.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
 /// The size of an event's frame without its path.
@@ -35,7 +35,8 @@ pub(super) struct FanOut<'c> {
     frame: Vec<u8>,
 }
 
-/// Consecutive events in one block that have the same watchers and the same ACL. Each watcher takes them in one step.
+/// Consecutive events in one block that have the same watchers and the same ACL. They are added to each watcher's
+/// output as a single range.
 struct Run<'c> {
     first: &'c Change,
     range: Range<usize>,

@@ -268,7 +268,7 @@ impl State {
     }
 }
 
-/// The server's static information, updated with any reconfiguration.
+/// The server information that was fixed at startup, with the values that a reconfiguration has changed since.
 fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     let mut told = about.told.clone();
     let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -151,7 +151,7 @@ impl Gathering {
         status.monitor.auth_failed = stats.auth_failed;
         status.monitor.global_sessions = gathered.replica.session_count;
         status.digests = gathered.replica.digests.clone();
-        // The role may have changed since. Use the reported one, so that the output is consistent.
+        // The role may have changed since the command began. Use the replica's report, so the output is consistent.
         if let Some(ensemble) = &gathered.replica.ensemble {
             self.standing = ensemble.standing;
             self.is_serving &= ensemble.standing != Standing::Looking;
@@ -188,7 +188,7 @@ pub(super) fn mode(standing: Standing) -> Mode {
         Standing::Leading => Mode::Leader,
         Standing::Following => Mode::Follower,
         Standing::Observing => Mode::Observer,
-        // A looking server answers no command that reports the mode.
+        // During an election, the server answers no command that reports the mode.
         Standing::ReadOnly | Standing::Looking => Mode::ReadOnly,
     }
 }

@@ -5,7 +5,8 @@
 //! the steps in the order in which the clients' messages arrived, and lets all other ready tasks run after each time slice. On a busy shard the
 //! time slice is longer, so that handshakes get about a fifth of the core.
 //!
-//! Work is measured, not counted in steps: a client that sends its messages byte by byte causes many steps, but hardly any work.
+//! The time slice is measured in elapsed time, not in steps. A client that sends its messages byte by byte causes many
+//! steps, but hardly any work.
 //!
 //! An idle client does not delay the others, but it counts towards `outstandingHandshake.limit`. When the limit is
 //! reached, a new client evicts the client that has kept the server waiting longest for a complete message. Partial
@@ -33,8 +34,8 @@ const WORK_MIN: Duration = Duration::from_micros(200);
 /// Maximum time slice. It adds to the latency of all other tasks.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// Time for all other tasks, as a multiple of the time for handshakes. With less time for handshakes, clients that fail over to a busy shard
-/// would time out.
+/// All other tasks together get this many times as much time as the handshakes. If handshakes got a smaller share,
+/// clients that fail over to a busy shard would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]
@@ -101,7 +102,7 @@ impl Handshakes {
         let done = step();
         self.worked.set(self.worked.get() + clock::now().since(begun));
         if self.worked.get() >= self.work_max.get().max(WORK_MIN) {
-            // Pause in a separate task, because this handshake's client is waiting for the response.
+            // Pause in a separate task, so that this handshake can first send the response that its client waits for.
             spawn_local(pause(place));
         }
         done

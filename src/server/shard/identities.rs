@@ -14,7 +14,8 @@ const BYTES_MAX: usize = 128 << 10;
 // The leader must accept all identities that a learner forwards.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
-/// The identities would exceed [`BYTES_MAX`], or the limit that a leader of an earlier version applies to a request.
+/// The identities would exceed [`BYTES_MAX`], or there would be more of them than a leader running an earlier release
+/// accepts in one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
     /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.

@@ -1,6 +1,7 @@
-//! A member of an ensemble answers its clients only while its lease lasts ([`Replica::serves_until`]), because a member that was suspended
-//! or partitioned does not know whether their sessions are alive. Every shard has a copy of the lease. It checks the copy once per batch of
-//! requests and once per batch of published answers. Without a lease, requests and answers stay in their buffers.
+//! A member of an ensemble answers its clients only while its lease lasts ([`Replica::serves_until`]). The reason is
+//! that a member that was suspended or partitioned does not know whether its clients' sessions are still alive. Every
+//! shard has a copy of the lease. It checks the copy once per batch of requests and once per batch of published
+//! answers. Without a lease, requests and answers stay in their buffers.
 //!
 //! [`Replica::serves_until`]: crate::replica::Replica::serves_until
 
@@ -25,8 +26,8 @@ pub(in crate::server) struct Lease {
 }
 
 impl Lease {
-    /// Extends the lease. Call it after all other messages were sent to the shards. Returns whether the shards must be
-    /// woken.
+    /// Extends the lease. Call this only after all other pending messages have been sent to the shards. Returns whether
+    /// the shards must be woken.
     pub(in crate::server) fn grant(&self, until: Instant) -> bool {
         self.until.store(until.0, Ordering::SeqCst);
         self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)
@@ -38,15 +39,15 @@ impl Lease {
 
     /// Makes the next [`Lease::grant`] wake the shards. Returns the end of the current lease.
     fn await_next(&self) -> Instant {
-        // Both here and in `grant`, the store precedes the load. So at least one side sees the other's store.
+        // This method and `grant` each store first and then load. So at least one of them sees the other's store.
         self.is_awaited.store(true, Ordering::SeqCst);
         self.until()
     }
 }
 
 impl State {
-    /// A shard's initial copy of the lease after a role change. On a leader or learner it is already expired, so the
-    /// shard must fetch the current lease.
+    /// A shard's initial copy of the lease after a role change. On a leader or learner the copy starts out expired, so
+    /// the shard must fetch the current lease. In the other roles it never expires.
     pub(super) const fn first_lease(standing: Standing) -> Instant {
         match standing {
             Standing::Leading | Standing::Following | Standing::Observing => Instant(0),
@@ -68,7 +69,8 @@ impl State {
         self.shed(options);
     }
 
-    /// Takes the connections whose output needs no lease. Health checks with four-letter commands must not wait.
+    /// Takes the connections without a session from the flush list. Their output needs no lease, so that health checks
+    /// with four-letter commands do not have to wait.
     pub(super) fn take_dirty_without_session(&mut self) -> Vec<u32> {
         let has_no_session =
             |slot: &mut u32| self.connections.get_mut(*slot).is_some_and(|own| own.session == SessionId::NONE);

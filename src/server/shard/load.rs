@@ -14,7 +14,8 @@ pub(super) struct Load {
     pub(super) abandoned_multi_bytes: Cell<usize>,
     /// Unsent responses and events, and requests that are incomplete or were read ahead.
     pub(super) held: Cell<usize>,
-    /// Request bytes of closed connections whose tasks have not freed them yet. They are no part of `held`.
+    /// Bytes of requests in the buffers of closed connections, until their tasks free them. They are not included in
+    /// `held`.
     pub(super) unfreed: Cell<usize>,
     held_max: usize,
     /// The sum of `held` over all shards, and its limit.
@@ -49,7 +50,8 @@ impl Load {
         self.held.get() < self.held_max / 2
     }
 
-    /// Whether incomplete requests must not grow until closed connections have freed their buffers.
+    /// Whether the shard must wait for closed connections to free their buffers before it reads more of any incomplete
+    /// request.
     pub(super) fn awaits_freeing(&self) -> bool {
         self.unfreed.get() > self.held_max / 16
     }

@@ -1,16 +1,16 @@
 //! A shard: one executor that serves its share of the clients, from its own version of the tree and its own table of watches.
 //!
 //! Three kinds of task share the [`Shard`]: one reader per connection ([`serve`]), the inbox task that receives the
-//! replica's batches ([`publish`]), and a ticker. Each borrows the state only between two awaits. So "read and set a
-//! watch" and "fire the events, then respond" are atomic without a lock.
+//! replica's batches ([`publish`]), and a ticker. No task holds a borrow of the state across an await. So "read and set
+//! a watch" and "fire the events, then respond" are atomic without a lock.
 //!
 //! Output is batched per turn. The writes of all connections go to the replica in one message, and each connection's
 //! responses are sent with one system call.
 //!
 //! **Consistency across shards.** A client that has seen a write may notify a client on another shard, which must then
-//! see the write too. So no shard reads from a version older than the newest that any shard may have shown
-//! ([`SharedCounts::newest`]). A lagging shard processes the replica's messages before it answers requests
-//! ([`Shard::catch_up`]).
+//! see the write too. So the shards share the zxid of the newest version that any of them may have shown to a client
+//! ([`SharedCounts::newest`]). No shard reads from an older version. A lagging shard processes the replica's messages
+//! before it answers requests ([`Shard::catch_up`]).
 
 mod ahead;
 mod askers;
@@ -88,7 +88,8 @@ const LENGTH_FIELD_LEN: usize = 4;
 /// Maximum number of messages that a shard takes from its inbox at a time.
 const INBOX_TAKE_MAX: usize = 256;
 
-/// Reading pauses beyond this many bytes of writes collected for the replica, until they are sent.
+/// Reading from clients pauses when the next batch for the replica holds more than this many bytes of writes. It
+/// resumes when the batch is sent.
 const OUTGOING_PAUSE_BYTES: usize = 16 << 20;
 
 /// A message to a shard.
@@ -327,7 +328,7 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // `newest` can also decrease. In that case, no shard shows the version `goal` any longer.
+            // `newest` can also decrease. No shard then shows `goal` any longer, so wait for the lower zxid.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -612,8 +613,8 @@ impl State {
         }
     }
 
-    /// Closes a connection after flushing its responses, if the client is reading. A connection that already has its
-    /// last response closes by itself.
+    /// Closes a connection. Its remaining responses are sent first, unless the client is not reading them. A connection
+    /// that already has its last response is left alone, because it closes by itself.
     fn close_in_order(&mut self, id: ConnectionId) {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
@@ -660,17 +661,18 @@ impl State {
         }
     }
 
-    /// Whether some readers wait for the replica. Their clients' heartbeats are then still in the sockets.
+    /// Whether some reader tasks are waiting for the replica. Their clients' pings then stay unread in the sockets.
     fn keeps_readers_waiting(&self) -> bool {
         !self.waiting_for_send.is_empty() || !self.waiting_for_version.is_empty()
     }
 
-    /// Closes connections that are silent for `patience` without a session, or for `patience` beyond their session
-    /// timeout.
+    /// Closes silent connections in two cases. The connection has no session and has been silent for `patience`, or it
+    /// has a session and has been silent for the session timeout plus `patience`.
     ///
-    /// In the second case the session is still alive, or the replica would have closed the connection. The client has
-    /// moved to another server, and its disconnect was lost. The connection would otherwise stay forever and count
-    /// against the client's address. The replica is not notified, so the session continues.
+    /// In the second case the session must still be alive, because the replica would have closed the connection on
+    /// expiry. So the client has moved to another server, and this server never saw it disconnect. The connection would
+    /// otherwise stay forever and count against the limit for the client's address. The replica is not notified, so the
+    /// session continues.
     fn close_silent(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));

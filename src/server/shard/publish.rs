@@ -1,8 +1,9 @@
 //! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
 //! after them.
 //!
-//! Segments are processed in order. Within a segment, each change fires its watches before any later response. Queued
-//! reads run last, when the events for all changes that they can see are in the output buffers.
+//! The segments of a batch are processed in order. Within a segment, each change fires its watches before any later
+//! response is added. Queued reads run last. By then, the output buffers hold the events for all changes that these
+//! reads can see.
 //!
 //! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
 //! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
@@ -70,13 +71,13 @@ impl Shard {
             return;
         }
         let mut hearing = Vec::new();
-        // The change whose watchers are in `hearing`, and the number of watches before it.
+        // The change whose watchers are in `hearing`, and the size of the watch table before that change fired.
         let mut previous: Option<(&Change, usize)> = None;
         for (at, change) in changes.iter().enumerate() {
             if at % AHEAD_MAX == 0 {
                 look_ahead(&changes[at..]);
             }
-            // A repeated change has the same watchers, unless it has used up a watch.
+            // An identical change has the same watchers, unless the previous one removed a one-shot watch.
             let watches = self.state.borrow().watches.len();
             let is_repeated = |(last, before): (&Change, usize)| {
                 before == watches && last.event == change.event && *last.path == *change.path
@@ -106,7 +107,8 @@ impl Shard {
     }
 }
 
-/// Prefetches the next paths together. In a large batch none is cached, and each would stall on memory in turn.
+/// Prefetches the paths of the next changes together. In a large batch none of them is in the CPU cache, so each would
+/// otherwise cause its own memory stall.
 fn look_ahead(changes: &[Change]) {
     if let Some(next) = changes.first_chunk::<AHEAD_MAX>() {
         black_box(next.iter().fold(0, |seen, change| seen ^ change.path.len()));

@@ -14,8 +14,8 @@ const STAT_LEN: usize = 68;
 pub(super) struct ReadMeter {
     pub(super) bytes: Namespaces<Tally>,
     waits: Option<Histogram>,
-    /// The latest wait time and the number of reads that waited this long. Reads that arrive together are recorded
-    /// together.
+    /// The most recent wait time, and the number of reads that waited exactly this long. This lets reads that arrived
+    /// together be recorded in one step.
     latest_wait: (Duration, u64),
 }
 

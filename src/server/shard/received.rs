@@ -1,7 +1,8 @@
 //! Bytes that have arrived from a client and are not handled yet.
 //!
-//! Requests are taken from the front. The remaining bytes are moved to the front only when at least as many bytes have
-//! been taken. This keeps the cost per byte constant, however much data is queued after a slow request.
+//! Requests are taken from the front of the buffer. The remaining bytes are moved to the front only when the handled
+//! part is at least as long as the remaining part. This keeps the cost per byte constant, however much data is queued
+//! after a slow request.
 
 /// Capacity that is kept even if little of it is in use.
 const KEEP_BYTES: usize = 512 << 10;

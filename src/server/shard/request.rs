@@ -31,7 +31,7 @@ use super::rounds::{OVERRUN_MAX, Rounds, large_len, round_cost};
 use super::serve::Flow;
 use super::{Shard, State};
 
-/// Requests between two clock reads. A clock read costs a tenth of a request.
+/// Maximum number of requests handled between two clock reads. A clock read costs about a tenth as much as a request.
 const UNTIMED_MAX: u32 = 16;
 
 /// Maximum number of characters logged for an unknown scheme, because the client controls that text.
@@ -80,7 +80,7 @@ impl Shard {
                 untimed = 0;
                 let now = clock::now();
                 if now >= turn_end {
-                    // The server causes this delay, and the client's pings may be among the unhandled requests.
+                    // Count the client as alive: the server causes this delay, and unhandled pings may be buffered.
                     connection.heard = now;
                     break Flow::Yield;
                 }
@@ -205,8 +205,9 @@ fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
 }
 
 impl State {
-    /// Records the timing of `requests` parsed requests that arrived at `received`. Reads are already answered. The
-    /// items for the replica start at index `handed_before`. Returns the current time.
+    /// Records the timing of the `requests` requests that were just parsed, which arrived at `received`. The reads
+    /// among them are already answered. The others are in the batch for the replica, starting at index `handed_before`.
+    /// Returns the current time.
     fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) -> Instant {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);

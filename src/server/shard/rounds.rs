@@ -2,8 +2,8 @@
 //!
 //! A response of several megabytes occupies the shard for milliseconds, and many of them would stall all other clients.
 //! So a shard produces about [`ROUND_BYTES`] of responses per round. After that, connections whose next response may be
-//! large wait in line. Each new round admits as many as fit, and at least one. Between rounds, all other ready tasks
-//! run and the sockets are polled.
+//! large wait in line. Each new round admits as many of these connections as fit into that size, and at least one.
+//! Between rounds, all other ready tasks run and the sockets are polled.
 //!
 //! A read can also be slow although its response is short. If such a read runs past the end of its connection's turn,
 //! the round counts as full.
@@ -104,8 +104,9 @@ impl Rounds {
 }
 
 impl State {
-    /// Marks the round as full after a long read. A connection with more requests joins the line instead of yielding.
-    /// Otherwise it would run in every round, in addition to the admitted connection.
+    /// Marks the round as full after a long read. If the connection has more requests, it joins the line instead of
+    /// just yielding. A connection that only yielded would run again in every round, in addition to the connection that
+    /// the round admits.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -157,10 +158,10 @@ impl Shard {
     }
 }
 
-/// How much the response to a read adds to the round. Small responses add nothing, because a full round is costly:
-/// every read then needs a second lookup.
+/// How many bytes the response to a read adds to the round. Small responses add nothing, so that they never fill a
+/// round. A full round is costly, because every read then needs a second lookup to estimate its response size.
 pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
-    // Every child needs a length field, so a large response has at least this length.
+    // The shortest large response is a list of `LARGE_CHILDREN` names, each with at least a length field.
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }

@@ -27,7 +27,8 @@ use super::{Door, Shard, SharedCounts, State};
 struct Permit(Arc<SharedCounts>);
 
 impl Permit {
-    /// Returns `None` if the limit is reached and `gives_way` evicts no other handshake.
+    /// Takes a permit. If the limit is reached, calls `gives_way` to evict another handshake, and returns `None` if
+    /// that fails.
     fn take(shared: &Arc<SharedCounts>, max: u32, gives_way: impl FnOnce() -> bool) -> Option<Self> {
         let place = Self(shared.clone());
         // On failure, dropping `place` undoes the increment.
@@ -50,8 +51,8 @@ enum Beginning {
 }
 
 impl State {
-    /// Closes connections whose keys have reached their data limit, once their requests are answered. The clients
-    /// reconnect and keep their sessions.
+    /// Closes connections whose TLS keys have encrypted as much data as is safe, once their requests are answered. The
+    /// clients reconnect and keep their sessions.
     pub(super) fn end_worn(&mut self) {
         for (_, connection) in self.connections.iter_mut() {
             let is_open = matches!(connection.stage, Stage::Open | Stage::Finishing);
@@ -75,8 +76,9 @@ impl State {
 }
 
 impl Shard {
-    /// Performs the TLS handshake of a new connection and returns whether to serve it. `bytes` receives any plaintext
-    /// that followed the handshake, or that replaced it on a unified port.
+    /// Performs the TLS handshake of a new connection, and returns whether to serve the connection. Any plaintext that
+    /// followed the handshake goes to `bytes`. If a client on a unified port does not use TLS, its first bytes go to
+    /// `bytes` instead.
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
         let tls = self.options.tls.as_ref().expect("a door with TLS is opened only where there is TLS");
         let Some(_place) = Permit::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {

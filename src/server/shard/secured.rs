@@ -31,8 +31,9 @@ impl Secured {
         Self { session, sealed: Vec::new(), taken: 0, frame_rest: 0 }
     }
 
-    /// The next bytes for the socket: the remaining records, or the records for the next piece of `plain`. Sealed bytes
-    /// are removed from `plain` only once they make up half of it, which keeps the cost per byte constant.
+    /// Returns the next bytes for the socket. These are the records that are still unsent or, if there are none, new
+    /// records for the next piece of `plain`. Sealed bytes are removed from `plain` only once they make up half of it,
+    /// which keeps the cost per byte constant.
     pub(super) fn unsent(&mut self, plain: &mut Vec<u8>) -> &mut Vec<u8> {
         if self.sealed.is_empty() {
             self.seal(plain);
@@ -92,8 +93,9 @@ impl Secured {
     }
 }
 
-/// The length of the first frame in `plain`. The output of a four-letter command is unframed and comes last. Its first
-/// four bytes, read as a length, exceed the buffer, so the whole text counts as one frame.
+/// The length of the first frame in `plain`. The output of a four-letter command has no length prefix, and nothing
+/// follows it. Its first four bytes, read as a length, give a number larger than the buffer. So the whole text counts
+/// as one frame.
 fn frame_len(plain: &[u8]) -> usize {
     let len = plain.first_chunk().map_or(u32::MAX, |head| u32::from_be_bytes(*head));
     plain.len().min(4 + len as usize)

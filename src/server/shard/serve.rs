@@ -47,7 +47,7 @@ impl Shard {
     }
 
     /// The read loop. It yields after each [`TURN`], because a fast client might never make it wait. Any wait starts a
-    /// new turn, so single requests never pay for an extra yield.
+    /// new turn, so a client that sends one request at a time never causes an extra yield.
     async fn read_on(self: &Rc<Self>, slot: u32, stream: &Rc<Stream>, mut received: Received) {
         let is_secured = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|own| own.tls.is_some());
         let mut arrived = clock::now();
@@ -80,8 +80,8 @@ impl Shard {
                     turn_end = clock::now() + TURN;
                     continue;
                 }
-                // A closed connection frees its buffer only when its task runs. Until then, hundreds of others could each
-                // read a megabyte.
+                // Let the tasks of closed connections run and free their buffers first. Otherwise hundreds of other
+                // connections could each read another megabyte before that memory is released.
                 Flow::Read if received.held_bytes() > 0 && self.state.borrow().load.awaits_freeing() => {
                     yield_now().await;
                     turn_end = clock::now() + TURN;
@@ -168,9 +168,9 @@ impl Shard {
         }
     }
 
-    /// Waits until the connection can resume. If only unsent responses block it, reads ahead and returns after each
-    /// read. The input contains the client's pings, and the client may send all its requests before it reads a
-    /// response.
+    /// Waits until the connection can resume. If the connection is paused only because of unsent responses, this keeps
+    /// reading from the socket and returns after each read. Reading must continue for two reasons: the input contains
+    /// the client's pings, and the client may send all its requests before it reads a response.
     async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_secured: bool, received: &mut Received) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
             connection.set_read_ahead(received.len());
@@ -222,7 +222,7 @@ impl Shard {
     /// Waits for the last response to be sent, then releases the connection's resources.
     async fn end(self: Rc<Self>, slot: u32, stream: &Stream, door: Door) {
         if let Some(own) = self.state.borrow_mut().connections.get_mut(slot).filter(|own| own.stage == Stage::Ending) {
-            // Its requests must not make others wait while its client is slow to read.
+            // Release the queued requests now, or a slow client would keep them counted against the shard's limits.
             own.abandon_queue();
             own.note_input_freed();
         }
@@ -333,8 +333,8 @@ impl Shard {
         spawn_local(async move { shard.write_on(slot, stream).await });
     }
 
-    /// Sends all of `bytes`. Progress counts as a heartbeat, because the client's pings may be stuck after unread
-    /// requests.
+    /// Sends all of `bytes`. Progress counts as a heartbeat, because the client's pings may be waiting in the socket
+    /// after requests that the server has not read yet.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;
@@ -402,8 +402,8 @@ impl Shard {
     }
 }
 
-/// Returns the end of the connection's turn. A task that has waited starts a new turn. Otherwise it yields here if its
-/// turn is over.
+/// Returns the time at which the connection's turn ends. If the task has waited, a new turn starts. If it has not
+/// waited and its turn is over, it yields first.
 async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant {
     if has_waited {
         return now + TURN;

@@ -1,4 +1,4 @@
-//! Tracks a turn's responses until they are written to the sockets, when their latency is known.
+//! Tracks a turn's responses until they are written to the sockets. Only then is their latency known.
 //!
 //! Requests that arrived together share one entry, so a pipelined read costs only a comparison and an addition here.
 //! See [`crate::latency`] for what is measured.

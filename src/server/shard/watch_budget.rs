@@ -31,8 +31,8 @@ impl Shard {
 }
 
 impl State {
-    /// Closes the connections with the most watches, until the watches of all closing connections add up to `excess`
-    /// bytes.
+    /// Frees `excess` bytes of watches by closing the connections with the most watches. The watches of connections
+    /// that are already closing count as freed.
     #[cold]
     fn shed_watchers(&mut self, excess: usize) {
         if excess == 0 {

@@ -77,7 +77,7 @@ fn large_multis_of_many_connections_are_all_answered() {
     server.stop();
 }
 
-/// The events exceed the amount that one turn copies, so most of them use shared blocks.
+/// There are more events than the shard copies in one turn, so most of them are sent from shared blocks.
 #[test]
 fn shared_events_arrive_before_the_responses_that_show_their_changes() {
     const SETS: usize = 5000;

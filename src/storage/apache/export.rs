@@ -1,7 +1,8 @@
 //! Exports our folder in Apache's formats: a snapshot, and a log with the records after it.
 //!
-//! A snapshot alone is not enough: Apache can only truncate uncommitted records if they are in its log. The log
-//! begins with the snapshot's own zxid, because `FileTxnLog.truncate` keeps the first record at or after its target.
+//! A snapshot alone is not enough: Apache can only truncate uncommitted records if they are in its log. The log begins
+//! with a record that has the snapshot's own zxid. Without that record Apache could not truncate back to the snapshot,
+//! because `FileTxnLog.truncate` keeps the first record at or after its target.
 
 use std::io::{self, Write};
 
@@ -43,7 +44,8 @@ pub enum ExportError {
     /// There is nothing to export.
     #[error("this server has no data")]
     Empty,
-    /// The history is in doubt. Apache cannot record this state, so the server would vote in elections.
+    /// This member's history is in doubt: it may lack acknowledged writes. Apache's files cannot record that, so an
+    /// Apache server would vote in elections with the incomplete history.
     #[error("this member may lack acknowledged writes: it must not vote before it has followed a leader")]
     InDoubt,
     /// A new file cannot be written.
@@ -118,7 +120,7 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // An import puts uncommitted transactions into our snapshot, where Apache could not truncate them.
+    // Prefer Apache's original files: our imported snapshot may hold uncommitted records that Apache cannot truncate.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -135,8 +137,8 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 }
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
-    // After a crash during synchronization, the log may be ahead of the current epoch, which Apache refuses. A log with
-    // a transaction of an epoch has that epoch's whole initial history, so the epoch is safe to use.
+    // After a crash during synchronization, the log may end in an epoch above `current`, and Apache would not start.
+    // Raising `current` is safe: a log with a transaction of an epoch also has all history before that epoch.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -176,8 +178,8 @@ fn convert(
     log.finish()
 }
 
-/// Copies Apache's snapshot and valid records, if they still yield our state at `last`. Returns the number of records
-/// after the snapshot, or `None` if nothing was written.
+/// Copies the snapshot and the valid log records from the Apache folder that was imported, provided that they still
+/// produce our state at `last`. Returns the number of records after the snapshot, or `None` if nothing was written.
 fn copy_imported(
     Imported { snapshots, logs }: Imported<'_>,
     (last, digest): (Zxid, u64),

@@ -189,14 +189,14 @@ struct Start {
 }
 
 impl Folder<'_> {
-    /// Reads a member's state. The state at the last zxid must be correct, because a leader sends only the transactions
-    /// after it.
+    /// Reads the state of an ensemble member and checks it against the logged digests. An error in this state would
+    /// never be repaired, because a leader sends only the transactions after the member's last zxid.
     fn read_verified(&mut self) -> Result<Option<Found>, ReadError> {
         let Some(found) = self.read(Damage::StopBefore, Zxid::MAX)? else { return Ok(None) };
         let last = found.tree.view().zxid();
         match found.digests {
             Digests { last_matches: Some(false), matched: None } => Err(ReadError::Diverged { last }),
-            // The zxids do not show whether the end of an epoch is missing.
+            // The mismatch spans a change of epoch, where the zxids cannot reveal missing transactions.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
                 let doubt = format!(
@@ -213,7 +213,8 @@ impl Folder<'_> {
         }
     }
 
-    /// Reads the state at `cut`. Prefers a snapshot without later changes, because replay cannot undo them.
+    /// Reads the state as of the zxid `cut`. Prefers a snapshot that contains no change after `cut`, because replay
+    /// cannot undo such a change.
     fn read_through(&mut self, cut: Zxid) -> Result<Option<Found>, ReadError> {
         let zxids = || self.snapshot_names.iter().map(|(zxid, _)| *zxid);
         let (oldest, newest) = (zxids().next(), zxids().rfind(|zxid| *zxid <= cut));
@@ -287,12 +288,12 @@ impl Folder<'_> {
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // A member stops replay before the gap, and gets the remaining transactions from the leader.
+            // A gap is an error, except on a member: it stops before the gap, and the leader sends the rest.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "an older snapshot cannot replace the damaged one");
                 return Err(damage.into());
             }
-            // A snapshot from a leader may hold transactions that were never in this log.
+            // The damaged snapshot may have come from a leader, with transactions that were never in this log.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
@@ -342,7 +343,7 @@ fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // A session id of server 255 begins like a TTL, but it has a timestamp where a TTL has 16 zero bits.
+    // Server 255's session ids start like TTL owners, but differ: they have a timestamp where a TTL has 16 zero bits.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

@@ -1,8 +1,8 @@
 //! Writes an imported state to our empty folder.
 //!
-//! The state is installed like a snapshot from a leader. Renaming the first segment is the commit point: after an
-//! earlier power cut our folder has no data, and the next start repeats the import. The epochs are saved first, so no
-//! promise is lost.
+//! The state is installed like a snapshot from a leader. Renaming the first segment is the commit point. If the power
+//! fails before that, our folder has no data, and the next start repeats the import. The epochs are saved first, so
+//! that the server cannot forget an epoch that it has promised to a leader.
 
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};

@@ -143,7 +143,7 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(origin) if is_member && apache.current > origin.apache.current.max(Some(own.epochs.current)) => {
             Decision::Apache
         }
-        // No Apache server has written since. Files may have been purged.
+        // Apache has written nothing since `origin` was saved, although it may have purged files.
         Some(origin) if apache.is_within(&origin.apache) && (is_member || apache.has_end_of(&origin.apache)) => {
             Decision::Own
         }

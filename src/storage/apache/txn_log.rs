@@ -228,8 +228,8 @@ impl TxnLog {
         Ok(Found::Record(len))
     }
 
-    /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to just before that byte, leaving room for
-    /// the zeros with which a record begins.
+    /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to a few bytes before it, because a record
+    /// begins with zero bytes.
     fn has_more(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         const ZEROS_BEFORE: usize = 8;
         loop {

@@ -49,7 +49,7 @@ pub(super) struct BackgroundSlot {
     in_flight: Option<Background>,
     /// When the last operation was submitted.
     submitted_at: Option<Instant>,
-    /// One slice of work is still allowed before the next frame.
+    /// Whether one slice of background work may still run before the next frame. Under load, each frame allows one.
     has_slice: bool,
     /// Background work has not had a turn since the last frame was submitted.
     is_turn_due: bool,

@@ -202,7 +202,8 @@ impl LogCore {
 
     /// Syncs the log unless it is already synced through this zxid. Returns whether an operation was started.
     ///
-    /// The target is a fixed zxid, because under sustained load the sync would never catch up with the end of the log.
+    /// The target is a fixed zxid, not the current end of the log. Under sustained load the end keeps moving, so the
+    /// log would never count as synced.
     pub(super) fn sync_log(&mut self, disk: &mut dyn Disk, through: Zxid) -> Result<bool, DiskError> {
         if self.frames.synced == self.frames.durable || self.frames.synced.zxid >= through {
             return Ok(false);

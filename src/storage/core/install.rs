@@ -28,8 +28,8 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // The current state is more valuable than the one kept earlier. Drop the earlier one before the new log
-            // starts, so that a restart after a power failure keeps the files of the current state.
+            // The state being replaced is unrelated to the leader's, so keep it instead of any state kept earlier. Drop
+            // the earlier one before the new log starts, or a restart after a power failure would keep the wrong one.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {

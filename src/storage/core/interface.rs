@@ -71,8 +71,8 @@ impl Options {
         self
     }
 
-    /// Lengthens segments so that the log accepts a maximum-length record plus `bytes` whenever it can allocate another
-    /// segment. This holds however full the current segment is.
+    /// Lengthens the segments until a batch with one maximum-length record and `bytes` more bytes is guaranteed to fit.
+    /// The guarantee holds however full the current segment is, as long as the log can allocate another segment.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -115,8 +115,8 @@ impl Options {
         FrameLayout::of(self.record_len_max + RECORD_HEADER_LEN).len
     }
 
-    /// Maximum bytes wasted at the end of a segment: the next record does not fit, or a split batch needs an extra
-    /// header.
+    /// Maximum bytes wasted at the end of a segment. Space is wasted when the next record does not fit there, and when
+    /// a batch is split across two segments and needs a second frame header.
     ///
     /// An unusually long record may leave more space unused. Later batches then wait for the segment after the next.
     pub(super) fn waste_max(&self) -> u64 {
@@ -171,7 +171,7 @@ pub enum Report {
     },
     /// Batches may be admitted while their total [`Batch::cost`] since the core was opened is at most `admit_through`.
     ///
-    /// The limit only decreases as described for [`Report::Truncated`], [`Report::Installed`] and
+    /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
     /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Batches admitted earlier may
     /// still be appended.
     Room {

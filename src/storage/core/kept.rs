@@ -1,9 +1,10 @@
 //! Temporarily keeps the files that a leader's snapshot has replaced, in case an operator needs them.
 //!
 //! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
-//! without the suffix. Only the oldest replaced state is kept, because later states came from the leader. As an
-//! exception, a state that is replaced by an unrelated history is kept instead of the older one. The kept state is
-//! removed after two more snapshots, or when the disk is full. A state that is too large is not kept at all.
+//! without the suffix. If the state is replaced several times, only the oldest one is kept, because the later ones came
+//! from the leader. There is one exception: if the leader's snapshot belongs to an unrelated history, the state that it
+//! replaces is kept instead of the oldest one. The kept state is removed after two more snapshots, or when the disk is
+//! full. A state that is too large is not kept at all.
 //!
 //! A power failure during the renaming leaves files with and without the suffix. The next start renames the remaining
 //! files of the same log.

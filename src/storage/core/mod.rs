@@ -10,9 +10,9 @@
 //! Group commit needs no timer. One frame is in flight at a time, and the batches that arrive meanwhile form the next
 //! frame. That frame is merged and checksummed while the disk is busy, so it can follow immediately.
 //!
-//! At most one background operation runs concurrently with the frame: preallocating or zero-filling a segment, a
-//! snapshot slice, a purge step or a marker write. Under load each frame allows one such slice, so an append never
-//! waits for more than one.
+//! At most one background operation runs concurrently with the frame: preallocating or zero-filling a segment, writing
+//! part of a snapshot, a purge step or a marker write. Long work is split into short *slices*. Under load only one
+//! slice runs per frame, so an append never waits for more than one.
 //!
 //! Disk space is reserved in advance. [`Report::Room`] gives the cumulative cost up to which batches may be admitted,
 //! and the blocks for them are already allocated. So a full disk is detected before a transaction is accepted. If the

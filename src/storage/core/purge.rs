@@ -25,14 +25,14 @@ use crate::storage::log::format::{segment_name, segment_sequence};
 use crate::storage::snapshot::format::{is_damaged, snapshot_name, snapshot_zxid};
 use crate::time::Instant;
 
-/// Bytes freed per step. If more bytes were written since the last step, that amount is freed instead, so that disk
-/// usage stays bounded.
+/// Bytes freed per purge step. If the log and snapshots have grown by more than this since the last step, the step
+/// frees that larger amount, so that disk usage stays bounded.
 const PIECE_LEN: u64 = 1 << 20;
 /// Maximum bytes freed per step.
 const PIECE_LEN_MAX: u64 = 8 << 20;
 /// The pause between two steps. Each step costs the device about six operations.
 const REST: Duration = Duration::from_millis(40);
-/// The shorter pause if more than one piece was written meanwhile.
+/// The shorter pause that applies when the purge lags: more than one piece's worth of new data was written meanwhile.
 const REST_BEHIND: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
@@ -98,8 +98,8 @@ impl Purge {
 impl LogCore {
     /// Selects surplus snapshots and the segments that no retained snapshot needs, like Apache's `PurgeTxnLog`.
     ///
-    /// If there are too few snapshots, the start of the log counts as a snapshot. The whole log is then kept, so that
-    /// recovery has a fallback.
+    /// While there are fewer snapshots than the number to retain, nothing is purged. Recovery can then fall back to
+    /// replaying the whole log.
     pub(super) fn choose_purge(&mut self) {
         let retained = self.options.snapshots_retained;
         if retained == 0 || self.snapshots.on_disk.len() < retained {

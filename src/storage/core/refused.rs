@@ -4,9 +4,9 @@
 //! first in the queue, and the same write is retried until it succeeds. A failed write has the same possible results as
 //! a power failure: nothing, the whole frame, or a torn write. All are safe, because the frame was not acknowledged.
 //!
-//! First the preallocated next segment is removed, which frees space for the admitted records. From then on, new
-//! records are admitted only while a next segment exists. Zero-filling stops, because space is guaranteed only for
-//! preallocated blocks that were never written.
+//! To free space for the records that are already admitted, the core first removes the preallocated next segment. From
+//! then on, it admits new records only while a next segment exists. It also stops zero-filling: on such a file system,
+//! only the first write to a preallocated block is guaranteed to have space.
 
 use std::mem;
 
@@ -22,7 +22,7 @@ impl LogCore {
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Normally a failed preallocation frees the kept files, but none is attempted while the frame waits.
+        // Free the kept files now. A failed preallocation would do that, but none is attempted while the frame waits.
         self.give_up_kept();
         self.purge_kept();
     }

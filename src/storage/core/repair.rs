@@ -31,12 +31,12 @@ pub(super) struct RepairedLog {
 
 /// The changed names are durable only after the next directory sync.
 pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options) -> Result<RepairedLog, StorageError> {
-    // The directory entries that recovery read may not be durable. Sync them before removing the files they make
+    // The file names that recovery saw may not be durable yet. Sync them before removing any file that they make
     // obsolete.
     disk.sync_directory()?;
     if log.repairs.behind_snapshot.is_some() {
         if let Some(epochs) = log.unsaved_epochs {
-            // Save first: once the new segment exists, the next start cannot detect that data was lost.
+            // Save the in-doubt mark first: once the new segment exists, the next start cannot detect the data loss.
             epochs::save(disk, epochs.into())?;
         }
         let log = begin_after_snapshot(disk, log, options)?;
@@ -51,8 +51,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     if let Some(epochs) = log.unsaved_epochs {
         match epochs::save(disk, epochs.into()) {
             Ok(()) => {}
-            // The next start derives the same epochs if the existing files are durable. Sync them now, because the log
-            // may still have space for transactions of that epoch.
+            // No space to save the epochs. Sync the existing files instead, so that the next start derives the same
+            // epochs. This is needed because the log may still have space for transactions of that epoch.
             Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
             Err(error) => return Err(error),
         }

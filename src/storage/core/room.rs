@@ -64,7 +64,7 @@ impl Room {
         self.may_retry = true;
     }
 
-    /// Uses up the permission to retry. Returns whether there was one.
+    /// Returns whether an allocation may be retried now, and clears `may_retry`.
     pub(super) fn take_retry(&mut self) -> bool {
         mem::take(&mut self.may_retry)
     }

@@ -29,20 +29,21 @@ const SYNC_EVERY: u64 = 8 << 20;
 /// in one piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
-/// The pause between slices while clients write. A log sync also waits for snapshot data in the device cache, and every
-/// operation slows other users of the device. A snapshot raised p99 latency by 16 % with a pause of 1 ms, and by 4 %
-/// with this value.
+/// The pause between slices while clients write. Slices delay clients, because a log sync also waits for snapshot data
+/// in the device cache, and every operation slows other users of the device. A snapshot raised p99 latency by 16 % with
+/// a pause of 1 ms, and by 4 % with this value.
 const REST: Duration = Duration::from_millis(4);
-/// The snapshot stops pausing once the log has grown by this multiple of the snapshot bytes written plus [`LEEWAY`], or
-/// by [`LOG_GROWTH_BYTES_MAX`]. That part of the log uses disk space and must be replayed at the next start.
+/// Limits how much the log may grow while a snapshot pauses between slices. The limit is this multiple of the snapshot
+/// bytes written so far, plus [`LEEWAY`], and at most [`LOG_GROWTH_BYTES_MAX`]. Above it the snapshot stops pausing,
+/// because the new part of the log uses disk space and must be replayed at the next start.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
 /// Appends are throttled once the log has grown by this many records, or by `LOG_GROWTH_BYTES_MAX`, during a snapshot.
 const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
-/// A throttled frame waits until the snapshot has advanced by this multiple of the previous frame's length. This bounds
-/// the replay at the next start. Without it, a fully loaded server with 17 million znodes had to replay 10.8 million
-/// transactions.
+/// While appends are throttled, each frame waits until the snapshot has advanced by this multiple of the previous
+/// frame's length. This limits how much log the next start must replay. Without it, a fully loaded server with 17
+/// million znodes had to replay 10.8 million transactions.
 const SNAPSHOT_SHARE: u64 = 16;
 /// Throttling stops above this many queued bytes, because a follower that falls too far behind needs a full snapshot
 /// from its leader.
@@ -223,8 +224,8 @@ impl LogCore {
         self.snapshots.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
     }
 
-    /// Whether the next frame must wait for snapshot progress. Never true while a command waits for the frames, such as
-    /// saving a new leader's epochs.
+    /// Whether the next frame must wait for snapshot progress. Frames never wait while a control command is queued
+    /// after them, such as saving a new leader's epochs.
     pub(super) fn waits_for_snapshot(&self) -> bool {
         self.snapshots.owed > 0
             && !self.is_closing()

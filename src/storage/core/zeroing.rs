@@ -3,8 +3,9 @@
 //! Appends do not wait for it to finish. Zeros are written in slices ahead of the log's end, never over a frame that is
 //! written or in flight.
 //!
-//! Zero-filling saves about 100 µs per frame of any size (`fio-profiles`). It writes every byte twice, which costs 500
-//! µs per MiB. So with long frames it stops until the log is idle again ([`ZEROS_PAY_BELOW`]).
+//! Zero-filling saves about 100 µs per frame of any size (`fio-profiles`). But it means that every byte is written
+//! twice, which costs 500 µs per MiB. So when frames are long, zero-filling stops until the log is idle again
+//! ([`ZEROS_PAY_BELOW`]).
 //!
 //! While clients write, zero-filling of the next segment is paced by the log ([`ZEROS_AHEAD`]). At full speed it
 //! saturated the device for a third of a second, during which a sync took up to 24 ms.
@@ -21,8 +22,8 @@ pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
 /// The gap between the log's end and the start of zero-filling, so that new frames need not wait for it.
 const ZERO_MARGIN: u64 = 4 << 20;
 
-/// While clients write: bytes zero-filled in the next segment per byte used in the current one. The next segment is
-/// then ready well before it is needed.
+/// Paces zero-filling while clients write: for each byte appended to the current segment, this many bytes of the next
+/// segment are zero-filled. The next segment is then ready well before it is needed.
 const ZEROS_AHEAD: u64 = 2;
 
 /// For frames of at least this length, zero-filling costs more time than it saves.

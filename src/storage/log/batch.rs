@@ -4,8 +4,8 @@
 //! the only copy on the way to the disk, unless queued batches are merged.
 //!
 //! Lengths and zxids are written immediately. The CRCs and the frame header depend on the previous frame, which the log
-//! core knows only once that frame is submitted. `Batch::prepare` computes the part that stays valid if more batches
-//! are merged, and `Batch::seal` does the rest.
+//! core knows only once that frame is submitted. They are then filled in by two steps. `Batch::prepare` computes the
+//! CRCs that stay valid if more batches are merged into this one, and `Batch::seal` completes the frame.
 //!
 //! So batches can be built anywhere, and merged or split at record boundaries. Checksumming (measured: 200 µs per MiB)
 //! overlaps with the write of the previous frame.

@@ -39,8 +39,9 @@ pub struct LogTail {
 pub struct LogRepairs {
     /// A torn write to discard.
     pub torn: Option<TornWrite>,
-    /// The last zxid of the segments, if they end before the recovered snapshot because the log directory is an older
-    /// copy. [`LogTail::end`] then has the snapshot's zxid, and the log continues from there in a new segment.
+    /// Set if the segments end before the recovered snapshot, which means that the log directory is an older copy. The
+    /// value is the last zxid of the segments. [`LogTail::end`] then has the snapshot's zxid, and the log continues
+    /// from there in a new segment.
     pub behind_snapshot: Option<Zxid>,
     /// Files to remove, because they are obsolete or their first write was torn.
     pub obsolete: Vec<String>,
@@ -124,9 +125,9 @@ impl ReplayEnd<'_> {
         Ok((tail, repairs))
     }
 
-    /// Whether the segments end before the snapshot that the replay started from. A snapshot contains only transactions
-    /// that were durable in the log, so the log has lost records that the snapshot covers. Only the marker can reveal
-    /// lost records after the snapshot.
+    /// Whether the segments end before the snapshot that the replay started from. If so, the log has lost records,
+    /// because a snapshot contains only transactions that were durable in the log. The snapshot replaces the lost
+    /// records up to its zxid. Only the marker can show whether later records were lost too.
     fn is_behind_snapshot(&self) -> bool {
         self.at.zxid < self.from && !self.index.segments.is_empty()
     }
@@ -160,8 +161,8 @@ impl ReplayEnd<'_> {
                 continue;
             }
             let bytes = read_range(disk, &name, 0, len.min(SEGMENT_LEN_MAX) as usize)?;
-            // If no segment is in use, the log id comes from the marker or the first frame. The start of the chain
-            // confirms it.
+            // If no segment is in use, take the log id from the marker or the first frame. A wrong id is detected,
+            // because the CRC chain starts from the log id.
             let log_id = self
                 .index
                 .log_id

@@ -6,9 +6,9 @@
 //! If the log ends before the newest snapshot, the log directory is an older copy (`dataLogDir` on another device,
 //! restored backups). The snapshot holds only transactions that were durable in the log, so the server continues from
 //! it. Writes that the server acknowledged after the snapshot are lost, so a member's history is in doubt
-//! ([`Epochs::in_doubt`]). Elections ignore its vote until it has received a leader's history, or until all voters have
-//! answered. The second case covers an ensemble that was restored as a whole. A snapshot without any log is handled in
-//! the same way.
+//! ([`Epochs::in_doubt`]). Elections ignore the member's vote until it has received a leader's history, or until all
+//! other voters have reported their histories to it. The second rule lets an ensemble elect a leader after all its
+//! members were restored from backups. A snapshot without any log is handled in the same way.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.

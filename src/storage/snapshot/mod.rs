@@ -12,8 +12,8 @@ pub use read::{SnapshotFrame, SnapshotReader};
 use crate::ids::Zxid;
 
 /// Target bytes of records per snapshot frame; a long record may exceed it. Snapshots are written in slices of this
-/// size. An append waits for at most one slice, which takes less than 100 µs to build. With its header and a typical
-/// last record, a slice fills whole blocks.
+/// size. An append waits for at most one slice, which takes less than 100 µs to build. The value is slightly below a
+/// multiple of the block size, to leave space for the frame header and a typical last record.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
 /// Supplies the records of one version, which must not change while it is read.

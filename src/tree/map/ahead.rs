@@ -1,8 +1,9 @@
 //! Batched prefetching for upcoming lookups.
 //!
-//! In a tree larger than the CPU caches, nearly every step of a lookup is a cache miss of about 100 ns. Each step
-//! depends on the previous one: branches, bucket, entry, path, data. Different lookups are independent, though.
-//! Advancing several of them level by level overlaps their misses, and the real lookups then hit the cache.
+//! In a tree larger than the CPU caches, nearly every step of a lookup is a cache miss of about 100 ns. A lookup reads
+//! the branches, the bucket, the entry, the path and the data, and each read depends on the previous one. Different
+//! lookups are independent, though. This module advances several lookups together, one level at a time, so that their
+//! cache misses overlap. The real lookups that follow then hit the cache.
 
 use std::hint::black_box;
 
@@ -109,7 +110,7 @@ mod tests {
             for (key, times) in (0..).zip(&times) {
                 map.insert(&mut heap, Touched { key, times: Arc::clone(times) });
             }
-            // Both present and absent keys, and more than are prefetched.
+            // Prefetch both present and absent keys, and pass more keys than one call prefetches.
             for first in 0..len + 3 {
                 let keys: Vec<u64> = (first..).step_by(3).take(AHEAD_MAX + 4).collect();
                 let hashes: Vec<u64> = keys.iter().map(|key| Touched::hash(key, SEED)).collect();

@@ -1,9 +1,10 @@
 //! An allocator for paths and other short shared byte strings. Blocks have no header, and any thread may free them.
 //!
-//! A general allocator adds a word to each block and rounds up to two words, a third of the memory of a short path.
-//! Here a block is only rounded up to whole words. Each thread has a free list per size and moves its surplus to a
-//! global list as a *batch*. This is needed because the writer allocates blocks, but the last owner may be a shard that
-//! notified a client.
+//! A general allocator adds a header word to each block and rounds its size up to a multiple of two words. For a short
+//! path, that overhead is a third of the memory. Here a block is only rounded up to whole words. Each thread has a free
+//! list per size. When that list grows too long, the thread moves it to a global list as one *batch*, which other
+//! threads can take. This is needed because blocks may be freed by a thread other than the one that allocated them: the
+//! writer allocates a path, but its last owner may be a shard that notified a client.
 //!
 //! ```text
 //!   per thread          FREE[3] ─▶ o ─▶ o ─▶ o          empty:    takes all global batches
@@ -29,11 +30,12 @@ use super::pool::{HUGE_PAGE_LEN, chunk, system};
 
 /// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
-/// Longer blocks come from the system allocator, which coalesces free memory. That matters when data grows: a million
-/// znodes growing word by word to 512 bytes would leave 16 GB of unused blocks here. With this limit, each znode leaves
-/// only 280 unused bytes.
+/// The longest block that this allocator serves. Longer blocks come from the system allocator, which merges adjacent
+/// free memory. That matters when data grows, because each size that a znode outgrows leaves a free block here. Without
+/// the limit, a million znodes that grow word by word to 512 bytes would leave 16 GB of unused blocks. With it, each
+/// znode leaves only 280 unused bytes.
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
-/// Tests get an extra class that no layout maps to.
+/// The number of size classes. Test builds have one extra class, which normal allocations never use.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
 /// The smallest block must hold the free list links.
 const CLASS_MIN: usize = size_of::<Free>() / STEP;

@@ -1,8 +1,9 @@
 //! Bulk construction of a map when a tree is loaded, without lookups or copies.
 //!
-//! Inserting a million entries one by one descends the trie a million times through uncached nodes, and copies each
-//! bucket as it grows. Here leaves are allocated contiguously as entries arrive, then sorted in trie order ([`rank`]).
-//! Each bucket and branch is built once, at its final size, from a slice of the sorted array.
+//! Inserting a million entries one by one would descend the trie a million times through uncached nodes, and would copy
+//! each bucket as it grows. Instead, this module allocates the leaves contiguously as entries arrive, and then sorts
+//! them in trie order ([`rank`]). Each bucket and branch is built once, at its final size, from a slice of the sorted
+//! array.
 //!
 //! Each [`Leaves`] has its own heap, so any number of threads can work independently. The nodes of the finished map
 //! move to the heap that will edit it. The result does not depend on the order of the entries.
@@ -27,7 +28,8 @@ unsafe impl<E: Entry> Send for Leaves<E> {}
 unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
-    /// Creates an empty collection. The target heap must have this seed and must not have cut a version.
+    /// Creates an empty collection. The heap that later receives the finished maps must have this seed, and must not
+    /// have cut a version by then.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
@@ -94,8 +96,9 @@ impl<E: Entry> Leaves<E> {
         Ok(Map { root, len: leaves.len(), entries: PhantomData })
     }
 
-    /// Builds a map of the entries in these index ranges (in insertion order). Their keys must be distinct. The map is
-    /// usable after [`Leaves::finish`] has moved its nodes.
+    /// Builds a map of the entries in these index ranges. Entries are indexed in the order in which they were added.
+    /// The keys of the selected entries must be distinct. The map is usable only after [`Leaves::finish`] has moved its
+    /// nodes.
     ///
     /// # Panics
     /// If one of the entries already belongs to a map.

@@ -1,12 +1,13 @@
 //! A small keyed hash function for map keys, deterministic for a given seed.
 //!
 //! Clients choose paths, so a client that could predict collisions could grow one bucket without limit. The function is
-//! of the multiply-and-fold family (wyhash, foldhash). Each step masks two 8-byte words, multiplies them to 128 bits,
-//! and folds the halves.
+//! of the multiply-and-fold family (wyhash, foldhash). Each step XORs two 8-byte words of input with masks, multiplies
+//! them to 128 bits, and folds the two halves of the product into one word.
 //!
-//! The family's known weakness is a zero factor, which erases the other factor. An attacker who knows a mask can force
-//! a zero factor by sending the mask as input. foldhash with a *fixed* state masks one word of each pair with a public
-//! constant. Here both masks derive from the secret seed, and the first also includes the running state.
+//! The family has a known weakness: if one factor is zero, the other factor has no effect on the hash. An attacker who
+//! knows a mask can make a factor zero by sending the mask as input. foldhash with a *fixed* state allows this, because
+//! it masks one word of each pair with a public constant. Here both masks derive from the secret seed, and the first
+//! also includes the running state.
 
 /// Odd constants without structure (the first hexadecimal digits of the fraction of pi).
 const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_299f_31d1, 0x082e_fa98_ec4e_6c89];

@@ -1,12 +1,13 @@
 //! Tracks live versions and frees replaced nodes when no version needs them.
 //!
-//! Only the writer owns the heap. A node is *created* at version `c` and *retired* at version `r`, when an edit
-//! replaces or removes it. It is visible in exactly the versions `c <= v < r`. A retired node waits in the *bag*
+//! Only the writer owns the heap. To *cut* a version is to freeze it and start the next one. A cut version is *live*
+//! while a reader holds a pin of it. A node is *created* at version `c`, and is *retired* at version `r` when an edit
+//! replaces or removes it. The node is visible in exactly the versions `c <= v < r`. A retired node waits in the *bag*
 //! (garbage list) of the newest live version before `r`.
 //!
-//! When a version loses its last pin, its bag is emptied. A node that is also visible in the next older live version
-//! (that version's number is at least `c`) moves to that version's bag. All other nodes are freed. ZFS frees the blocks
-//! of deleted snapshots the same way and calls the bags dead lists.
+//! When a version loses its last pin, its bag is emptied. A node moves to the bag of the next older live version if it
+//! is also visible there, that is, if that version's number is at least `c`. All other nodes are freed. ZFS frees the
+//! blocks of deleted snapshots the same way, and calls the bags "dead lists".
 //!
 //! ```text
 //!   versions      3 ............... 7 .... 8 .... 9     10 = current, being written
@@ -24,9 +25,9 @@
 //!   leaves the bag as if the version were dead.
 //!
 //! No locks are needed, because readers write only to the pin, never to the heap or the nodes. Dropping a pin
-//! decrements its count with release ordering, and [`Heap::reclaim`] reads it with acquire ordering (`Arc::get_mut`).
-//! All reads of a node therefore happen before it is freed. The mechanism that passes a pin to a reader also publishes
-//! the writes made before the cut.
+//! decrements its count with release ordering, and [`Heap::reclaim`] reads the count with acquire ordering
+//! (`Arc::get_mut`). All reads of a node therefore happen before it is freed. In the other direction, a reader sees all
+//! writes made before the cut, because the channel or lock that passes it the pin synchronizes the two threads.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -114,8 +115,9 @@ struct Version {
 }
 
 impl Version {
-    /// Takes a retired node that this version no longer needs, if any. While the version is live, skipped nodes are
-    /// sorted into `parts` and charged to `budget`.
+    /// Takes a retired node that this version no longer needs, if any. A version that is still live needs all nodes
+    /// except those in released parts. Each needed node that this call examines moves from the bag to `parts` and costs
+    /// one unit of `budget`.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -273,8 +275,9 @@ impl Heap {
         true
     }
 
-    /// Rolls back to a pinned version and revives the nodes retired since then. Each map must also be rolled back with
-    /// [`Map::rewind`](super::Map::rewind) before its next edit, which frees the newer nodes.
+    /// Rolls back to a pinned version. Nodes of that version that were retired since then become part of the current
+    /// version again. Each map must also be rolled back with [`Map::rewind`](super::Map::rewind) before its next edit.
+    /// That call frees the map's newer nodes.
     ///
     /// Newer versions that are still pinned stay readable until they are dropped.
     ///

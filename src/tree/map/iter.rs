@@ -12,7 +12,8 @@ use super::{Entry, Map};
 /// The maximum stack depth: one frame for the root's slot, one per branch level, and one for a bucket.
 const FRAMES_MAX: usize = 1 + DEPTH_MAX + 1;
 
-/// A position between two entries of a map. With any other map or version it refers to an arbitrary position.
+/// A position between two entries of one version of a map. If it is used with another map or version, iteration resumes
+/// at an arbitrary position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     next: [u32; FRAMES_MAX],
@@ -84,7 +85,7 @@ impl<'a, E: Entry> Iter<'a, E> {
     /// The part that contains the current position.
     fn part(&self) -> Part {
         let [root, first, second] = [0, 1, 2].map(|depth| self.frames[..self.depth].get(depth));
-        // The index of the current child, if it is a branch. A bucket's leaves are unordered.
+        // The index of the child being visited, if that child is a branch. Leaves in a bucket have no order.
         let branch = |frame: &Frame<'_>| {
             let at = frame.next.checked_sub(1)?;
             matches!(frame.slots[at].child(), Child::Branch(_)).then_some(at)

@@ -15,9 +15,9 @@
 //!                  x   y             (x)--'    y'    x and a belong to both
 //! ```
 //!
-//! Nodes have no reference count. With one writer and ordered versions, a node is visible in one interval of versions,
-//! from its creation to its retirement. [`Heap`] detects when that interval contains no live version. The `heap` module
-//! describes the protocol and why it needs no locks.
+//! Nodes have no reference count. There is one writer and versions are ordered, so each node is visible in one interval
+//! of versions: from its creation until an edit replaces or removes (*retires*) it. [`Heap`] frees the node when no
+//! version in that interval has a reader. The `heap` module describes the protocol and why it needs no locks.
 //!
 //! [`Leaves`] builds a large map in bulk when all entries are known in advance.
 //!
@@ -79,8 +79,8 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// Whether this entry's key is `key`.
     fn matches(&self, key: &Self::Key) -> bool;
 
-    /// Touches the entry's later fields and the data it points to, for [`Map::look_ahead`]. The result is meaningless
-    /// but must depend on every read, or the compiler would remove them.
+    /// Reads the entry's later fields and the data that it points to, so that [`Map::look_ahead`] brings them into the
+    /// CPU cache. The result is meaningless, but it must depend on every read, or the compiler would remove the reads.
     fn touch(&self) -> usize {
         0
     }
@@ -295,8 +295,8 @@ impl<E: Entry> Map<E> {
         *self = Self::new();
     }
 
-    /// Rolls this map back to version `to`, in which its handle was `was`. Use it together with [`Heap::rewind`]. The
-    /// cost is proportional to the nodes created since.
+    /// Rolls this map back to version `to`. `was` is the handle that this map had in that version. Use it together with
+    /// [`Heap::rewind`]. The cost is proportional to the number of nodes created since that version.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
         // SAFETY: in this version only this root reaches the nodes newer than `to`. `was` replaces the root next and
         // cannot reach them.
@@ -370,7 +370,8 @@ impl<E: Entry> Map<E> {
         }
     }
 
-    /// Stores `new` at the end of the trail. Copies branches upwards until it reaches a writer-owned one.
+    /// Stores `new` in the slot at the end of the trail. Branches from older versions must not change, so this copies
+    /// each branch on the way up until it reaches a writer-owned one.
     fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: the branch is reachable from this map's root, so alive. It is written only if it is writer-owned.
@@ -581,14 +582,16 @@ impl Nested<'_> {
     }
 }
 
-/// The replacement might be a clone that shares the old entry's nested maps. Freeing them could then free nodes in use.
+/// Panics if an entry that is about to be replaced has non-empty nested maps. The replacement might be a clone that
+/// shares those maps, so freeing them could free nodes that are still in use.
 fn refuse_nested<E: Entry>(old: &E) {
     let mut entries = 0;
     old.nested(&mut Nested(Visit::Count(&mut entries)));
     assert!(entries == 0, "insert would replace an entry with nested maps: change it with get_mut");
 }
 
-/// Retires all nodes below `slot`, itself included, that were created after version `newer_than`, nested maps included.
+/// Retires each node that was created after version `newer_than` and is in the subtree at `slot`. This includes the
+/// node at `slot` itself and the nodes of nested maps.
 ///
 /// # Safety
 /// The nodes are alive, hold entries of `E`, and are in no bag. After the call, no root of the current version may

@@ -135,7 +135,8 @@ impl Slot {
         (self.0.addr() >> TAG_SHIFT) as u16
     }
 
-    /// The number of leaves below, read from the slot alone. A branch counts as too many to join.
+    /// The number of leaves below this slot, determined without reading the node. For a branch the number is unknown,
+    /// so the result is a value too large for its parent to be joined into a bucket.
     pub(super) fn weight(self) -> usize {
         match self.0.addr() & KIND_MASK {
             0 => 0,
@@ -185,8 +186,9 @@ struct BucketHead {
 pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
-    /// Allocates a bucket for at least `cap` leaves. There are few sizes, so freed buckets are easy to reuse. The sizes
-    /// are chosen so that a freed bucket splits into znodes (104 bytes) and names (16 bytes) without a remainder.
+    /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
+    /// reuse. The sizes are chosen so that the pool can split a freed bucket, without a remainder, into leaves for
+    /// znodes (104 bytes) and for child names (16 bytes).
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // Only hash collisions need larger buckets.
@@ -338,7 +340,8 @@ impl Kind {
 /// Invariant: `address` points to a live node of the given `kind`.
 #[derive(Clone, Copy)]
 pub(super) struct Node {
-    /// The upper bits hold the number of parts after the node's part. [`Slot::new`] has checked that they are unused.
+    /// The upper bits store the node's part, counted backwards from the last part, so that zero means the last part.
+    /// [`Slot::new`] has checked that the address does not use these bits.
     address: NonNull<u8>,
     kind: &'static Kind,
 }

@@ -5,7 +5,8 @@
 //! waste memory. So the snapshot releases the parts it has passed ([`Pin::give_up`](super::Pin::give_up)), and
 //! [`Heap`](super::Heap) frees them early.
 //!
-//! A part holds all nodes whose hashes start with the same two digits. Parts are numbered in walk order:
+//! A part holds all nodes whose hashes start with the same two digits. A digit is the four bits that select a child in
+//! one branch. Parts are numbered in walk order:
 //!
 //! ```text
 //!   root                              the last part
@@ -16,7 +17,8 @@
 //!    +- 1                             part 0x1f
 //! ```
 //!
-//! A leaf's part depends only on its hash, because leaves can move between nodes. Branches and buckets never move.
+//! A leaf's part is derived from its hash and not from its position, because leaves can move between nodes. Branches
+//! and buckets never move, so their position determines their part.
 
 use super::fanout::FANOUT;
 
@@ -45,13 +47,14 @@ impl Part {
         Self((hash as u8).rotate_left(4))
     }
 
-    /// The part of a branch or bucket directly below the root: the last part that starts with this digit.
+    /// The part of the branch or bucket that is child `first` of the root. A walk needs this node until it has passed
+    /// everything below it, so the node belongs to the last part that starts with this digit.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)
     }
 
-    /// The part of any deeper node.
+    /// The part of a branch or bucket two or more levels below the root.
     #[inline(always)]
     pub(super) fn at(first: usize, second: usize) -> Self {
         Self((first * FANOUT + second) as u8)

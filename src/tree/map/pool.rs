@@ -1,13 +1,14 @@
-//! Memory for nodes: free lists by size, fed from chunks.
+//! Memory for nodes. Each node size has a free list, and new memory is taken from large chunks.
 //!
-//! Each write allocates about six small nodes and frees six others, of varying sizes. A general allocator merges and
-//! splits blocks for this and touches cold neighbors, which takes a third of a write's time with glibc. Here a freed
-//! node is the next of its size to be reused, while it is still cached. Nodes have no allocator header and are packed
-//! in chunks.
+//! Each write allocates about six small nodes and frees six others, of varying sizes. To serve this pattern, a general
+//! allocator merges and splits blocks, and so touches neighboring blocks that are not in the CPU cache. With glibc,
+//! that takes a third of a write's time. Here the most recently freed node of a size is reused first, while it is still
+//! cached. Nodes have no allocator header and are packed in chunks.
 //!
-//! Larger free blocks are split before fresh memory is used. All buckets outgrow each size at about the same time, so a
-//! tree that grew to a million znodes would otherwise waste a tenth of its node memory. Pieces are never merged.
-//! Splitting is still bounded, because a size class only splits blocks when it needs more nodes than ever before.
+//! If a free list is empty, a larger free block is split before fresh memory is used. The reason is that all buckets
+//! outgrow each size at about the same time, which leaves many free blocks of that size. Without splitting, a tree that
+//! grew to a million znodes would waste a tenth of its node memory on them. Pieces are never merged again.
+//! Fragmentation is still bounded, because blocks are split only when more nodes of a size are needed than ever before.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
@@ -29,8 +30,8 @@ const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
 /// The huge page size on x86-64, and on AArch64 with 4 KiB base pages.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
-/// Branch-sized blocks are never split. A growing tree needs more and more branches, and each batch of writes allocates
-/// as many as it frees.
+/// The bit of the free list for branch-sized blocks, which are never split because they will be needed again. A growing
+/// tree needs more and more branches, and each batch of writes allocates as many branches as it frees.
 const WHOLE: u64 = 1 << (BRANCH_LEN / STEP);
 
 const _: () = assert!(POOLED_MAX.is_multiple_of(STEP) && CHUNK_LEN_MIN > POOLED_MAX);

@@ -26,7 +26,7 @@ type Count = AtomicU32;
 
 const COUNT_LEN: usize = size_of::<Count>();
 
-/// Only leaked clones can reach this count. The limit keeps the count from overflowing to zero.
+/// The maximum reference count, which keeps the count from overflowing to zero. Only leaked clones can reach it.
 const OWNERS_MAX: u32 = u32::MAX / 2;
 
 /// Marks a long string: the real length follows in four bytes.

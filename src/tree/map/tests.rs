@@ -55,7 +55,8 @@ impl Drop for Token {
 
 /// Hash mode with well-distributed hashes.
 const GOOD: u8 = 0;
-/// Hash mode in which many keys share all 48 level bits, and some also their tag. Their buckets cannot be split.
+/// Hash mode in which many keys agree in all 48 bits that select branches, and some also in their tag. Their buckets
+/// cannot be split.
 const COLLIDING: u8 = 1;
 /// Hash mode in which keys differ only in the last level. This produces the deepest tries.
 const DEEP: u8 = 2;
@@ -472,8 +473,8 @@ fn edits_within_a_version_copy_each_node_once() {
     world.end();
 }
 
-/// This is why each version has its own bag. An old snapshot retains its own nodes, but not those that were created and
-/// retired after it.
+/// An old snapshot retains its own nodes, but not nodes that were both created and retired after it. This is the reason
+/// why each version has its own bag.
 #[test]
 fn an_old_version_keeps_nothing_of_what_came_after() {
     let mut world = World::<GOOD>::new(3);

@@ -329,7 +329,7 @@ fn what_is_below_a_quota_is_counted_once() {
         let path = format!("/a/b/c/{number}");
         apply(&mut world, OpCode::CREATE2, &create(&path, b"123", CreateKind::Persistent, -1));
     }
-    // Usage is recounted whenever the znode is created.
+    // Creating a quota's stats znode makes the tree recount the usage.
     let recounted = |world: &mut World, subject: &str| {
         let path = format!("/zookeeper/quota{subject}/zookeeper_stats");
         apply(world, OpCode::CREATE2, &create(&path, b"", CreateKind::Persistent, -1));
@@ -498,8 +498,8 @@ fn what_a_snapshot_kept_is_freed_bit_by_bit() {
     check(world.tree.view());
 }
 
-/// These types cross threads: the tree to the replica, versions to the shards and the log, and decoded parts to the
-/// loader.
+/// These types are passed between threads. The tree goes to the replica, versions go to the shards and the log, and
+/// decoded parts go to the loader.
 #[test]
 fn what_has_to_cross_threads_may() {
     fn sent<T: Send>() {}

@@ -54,8 +54,9 @@ impl Leader {
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
     /// drops this transaction and all other uncommitted ones.
     ///
-    /// A commit always ends at a record with `ends_batch`. The caller has versions of its state only at those points,
-    /// and a learner may need a snapshot of the committed state.
+    /// `ends_batch` marks the last record of a batch, and a commit always ends at such a record. The reason is that a
+    /// learner may need a snapshot of the committed state, and the caller keeps versions of its state only at the ends
+    /// of batches.
     ///
     /// # Panics
     /// If the leader is not established, or the zxid is not the next one.
@@ -249,7 +250,7 @@ impl Leader {
         voters.filter(|id| *id != self.options.my_id).all(|id| self.ending_in_steps.contains(&id))
     }
 
-    /// Tells a learner at once, with a ping, that one of its sessions has moved to another server. Apache's learners
+    /// Sends a ping at once to inform a learner that one of its sessions has moved to another server. Apache's learners
     /// treat this as an ordinary ping.
     pub fn moved_away(&mut self, link: LinkId, session: SessionId) {
         self.still_elsewhere(link, session);
@@ -259,9 +260,9 @@ impl Leader {
         }
     }
 
-    /// Answers [`LeaderAction::Revalidate`] for a session that this learner is not allowed to own. The only rejection
-    /// that an Apache learner understands is "expired", which is final for the client. So its client gets no answer and
-    /// tries another server.
+    /// Answers [`LeaderAction::Revalidate`] for a live session that this learner is not allowed to own. An Apache
+    /// learner gets no answer, because the only rejection that it understands is "expired", which would end the session
+    /// for the client. Without an answer, the client tries another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
@@ -271,8 +272,9 @@ impl Leader {
         }
     }
 
-    /// Tells a learner with the next ping that a session it touched has moved. An Apache learner does not close the
-    /// connection, so pinging at once would cause a ping for every request of that client.
+    /// Handles a learner that still reports activity for a session that has moved to another server. The notice of the
+    /// move goes out with the next regular ping. An Apache learner ignores the notice and keeps the connection open, so
+    /// pinging at once would cause a ping for every request of that client.
     pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);

@@ -13,11 +13,13 @@
 //! Between NEWLEADER and its ACK, a learner saves its state, and an Apache learner installs its snapshot. For members,
 //! the leader queues live traffic in memory during that time. A non-member is paused: the leader sends it nothing until
 //! the ACK arrives. The leader then sends the transactions committed since, in pieces, followed by UPTODATE and live
-//! traffic. The learner sees the same packet order as under heavy write load. Only the activation of a reconfiguration
-//! cannot be sent later, so it closes these links ([`Leader::close_paused`]).
+//! traffic. The learner sees the same packet order as under heavy write load. The activation of a reconfiguration is
+//! the one packet that cannot be sent later. So when a reconfiguration is activated, the leader closes the paused links
+//! ([`Leader::close_paused`]).
 //!
-//! A learner that is slower than the writes never catches up. It costs the leader one piece of memory, and the log segments that it still
-//! needs ([`Leader::log_needed`]), up to a limit.
+//! A learner that receives records more slowly than clients write them never catches up. For such a learner the leader
+//! holds one piece of records in memory. It also keeps the log segments that the learner still needs
+//! ([`Leader::log_needed`]), up to a size limit.
 
 use bytes::Bytes;
 
@@ -43,8 +45,8 @@ impl Leader {
 
     /// A synchronizing learner reports that it is alive, and whether it is still installing the snapshot.
     ///
-    /// This counts only after the snapshot has been sent. Otherwise a peer that reads nothing could hold a link, and a
-    /// version of the tree, indefinitely.
+    /// The report extends the learner's deadline only after the whole snapshot has been sent. Otherwise a peer that
+    /// reads nothing could keep its link open, and a version of the tree in memory, indefinitely.
     pub(super) fn sign_of_life(&mut self, now: Instant, id: LinkId, sign: &QuorumPacket, history: &History) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.is_installing = sign.zxid == INSTALLING;
@@ -149,8 +151,8 @@ impl Leader {
         self.catch_up(id, history);
     }
 
-    /// Called when a reconfiguration is activated. Paused learners would receive it as history, and would not activate
-    /// it.
+    /// Closes the links of paused learners when a reconfiguration is activated. They would later receive its record as
+    /// ordinary committed history, and so would never activate it.
     pub(super) fn close_paused(&mut self) {
         for id in [self.links_in(Handshake::Paused), self.links_in(Handshake::Resuming)].concat() {
             self.close(

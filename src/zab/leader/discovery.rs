@@ -60,7 +60,7 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            // A member with another ensemble's data is sent the epoch, and refuses to join.
+            // A member with another ensemble's data does not wait here: it gets LEADERINFO, and then refuses to join.
             && !info.history.contradicts(self.options.history)
         {
             Self::check_leap(server, accepted, self.epoch)?;
@@ -192,8 +192,9 @@ impl Leader {
     }
 
     /// Whether a quorum has promised the epoch, and the leader has every record that a quorum may have acknowledged
-    /// before. The leader overrules a server with a longer history only if the proposed configuration needs that
-    /// server. A voter of the committed configuration can become leader itself instead.
+    /// before. Normally only servers that are not ahead of the leader count. A server with a longer history counts only
+    /// if the quorum of the proposed configuration needs it, and its extra records are then truncated. There is no such
+    /// exception for the committed configuration, because its voters can become leader themselves.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -204,9 +205,9 @@ impl Leader {
 
     /// Whether this leader's history ends before the record of the proposed configuration, in the same epoch.
     ///
-    /// If a quorum of the committed configuration is not ahead of this leader, that quorum has acknowledged neither the
-    /// record nor a later leader. So the proposal never took effect, and the proposed members cannot have committed
-    /// anything on their own.
+    /// Suppose that this is true, and that a quorum of the committed configuration is not ahead of this leader. That
+    /// quorum has then acknowledged neither the reconfiguration record nor a later leader. So the reconfiguration never
+    /// took effect, and the proposed members cannot have committed anything on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version

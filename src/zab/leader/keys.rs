@@ -50,8 +50,8 @@ impl Leader {
 
     /// Decides whether to activate or withdraw the key. `own` is this server's key support.
     ///
-    /// A server without key support that has disconnected may only be restarting, so the next key waits for
-    /// `initLimit`.
+    /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key,
+    /// because that server may only be restarting.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
         // Ignore untrusted non-members: clients do not depend on them, and anybody can connect as one.
         let counts = |link: &&Link| link.held.is_some() || link.stage > Handshake::Greeting && !self.is_limited(link);
@@ -66,7 +66,7 @@ impl Leader {
             return is_any(KeyUse::Unused).then_some(KeyPlan::Use);
         }
         if is_any(KeyUse::InUse) {
-            // This server got its history from a server without key support, while that learner still uses the key.
+            // A learner still uses a key that this leader's history lacks: it came from a server without key support.
             return Some(KeyPlan::Withdraw);
         }
         let may_come_back = self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.init_timeout());

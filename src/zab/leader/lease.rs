@@ -1,5 +1,6 @@
-//! The leader's lease: until when it may answer reads without asking a quorum. Within the lease, no other leader can have ended a session
-//! of its clients more than two ticks ago.
+//! The leader's lease: the time until which it may answer reads without asking a quorum. The lease limits how stale
+//! those reads can be. If another leader has taken over and ended a client's session, this leader stops answering that
+//! client within two ticks.
 //!
 //! A follower that answers a ping followed this leader when the ping was sent. So the lease starts at the send time of
 //! the newest ping round that a quorum has answered. It does not start when the answers arrive, because they may have
@@ -53,9 +54,9 @@ impl Leader {
 
     /// Answers the learners' lease requests, which confirms that they are up to date.
     ///
-    /// There may be another leader by now, so a learner's lease must not last much longer than this leader's. A quorum
-    /// must have followed this leader at most a quarter tick before the request arrived. Otherwise the leader first
-    /// pings the quorum.
+    /// This leader may have been replaced, so a learner's lease must not last much longer than the leader's own. The
+    /// leader therefore answers only if a quorum is known to have followed it no earlier than a quarter tick before the
+    /// request arrived. Otherwise it first pings the quorum.
     pub(super) fn answer_questions(&mut self) {
         if self.links.values().all(|link| link.questions.is_empty()) {
             return;

@@ -58,8 +58,8 @@ pub(super) struct Link {
     pub(super) sent: Zxid,
     /// During catch-up: the last committed record known to be sent. Later ones may still have to be read from the log.
     pub(super) taken: Zxid,
-    /// During catch-up: the send queue is empty, and the next piece waits for the learner's snapshot installation or
-    /// for this server's log.
+    /// During catch-up: whether the leader is holding back the next piece although the send queue is empty. It waits
+    /// for the learner to install its snapshot, or for the records to become durable in this server's log.
     pub(super) is_waiting: bool,
     /// The learner reports that it is still receiving or installing a snapshot.
     pub(super) is_installing: bool,
@@ -74,7 +74,8 @@ pub(super) struct Link {
     pub(super) pings: VecDeque<(u64, u64)>,
     /// Sessions that have moved to another server, for the next ping: the learner closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// How many of the total proposed bytes are known to be no longer queued on this link.
+    /// The value of the leader's `proposed_bytes` up to which proposals are known to have left this link's queue. The
+    /// difference between the two estimates the link's backlog.
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
@@ -127,8 +128,8 @@ impl Link {
         Some(packet)
     }
 
-    /// Records a lease request. Dropping one is safe, because the learner matches each answer with its oldest open
-    /// request.
+    /// Records a lease request. Dropping a request is safe: the learner matches each answer with its oldest open
+    /// request, so its lease can only start earlier.
     pub(super) fn asked(&mut self, now: Instant) {
         if self.questions.len() < QUESTIONS_MAX {
             self.questions.push_back(now);
@@ -162,8 +163,8 @@ impl Link {
     }
 }
 
-/// Tracks how long an ACK has been outstanding. Two samples are enough to detect an overdue one (Apache's
-/// `SyncLimitCheck`).
+/// Detects an overdue ACK (Apache's `SyncLimitCheck`). It is enough to remember the send times of two unacknowledged
+/// proposals: an old one and the newest.
 #[derive(Debug)]
 pub(super) struct Lag {
     oldest: Option<(Zxid, Instant)>,

@@ -10,15 +10,15 @@
 //!
 //! There are three differences from Apache.
 //!
-//! A member that promised a later epoch to a failed leader cannot join this one, and is kept waiting. After leading for
-//! initLimit, this leader steps down so that the next epoch exceeds the promise ([`Leader::promised_beyond`]). Stepping
-//! down and choosing a later epoch are always safe. A member that reports ever later promises causes at most one
-//! election per initLimit. A non-member causes none.
+//! A member that promised a later epoch to a failed leader cannot join this leader, and is kept waiting. After leading
+//! for initLimit, this leader steps down so that the next leader can choose an epoch above the promised one
+//! ([`Leader::promised_beyond`]). Stepping down and choosing a later epoch are always safe. A member that keeps
+//! reporting higher epochs causes at most one election per initLimit. A non-member causes none.
 //!
-//! A leader can establish its epoch even if a member that it needs has a longer history. This requires that every
-//! quorum contains a server that is not ahead of the leader. Then no quorum has acknowledged the extra records, and
-//! they are truncated. An example is a member added by a proposed configuration: it cannot lead, because the voters do
-//! not know it yet (seed 1250 of the simulator).
+//! A leader can establish its epoch even if it needs a member with a longer history for its quorum. This requires that
+//! every possible quorum contains a server that is not ahead of the leader. Then no quorum can have acknowledged the
+//! member's extra records, and they are truncated. The case arises with a member that a proposed configuration adds.
+//! That member cannot become leader itself, because the voters do not know it yet (seed 1250 of the simulator).
 //!
 //! A SYNC is answered only after a quorum has answered a ping sent after it. So a leader that was replaced without
 //! noticing answers no SYNC, and a read after a sync is linearizable.
@@ -130,8 +130,8 @@ pub enum LeaderAction {
         through: Zxid,
     },
     /// This configuration is now active. It comes from the last record of the preceding `Commit` or, before
-    /// `Established`, from an earlier term. If `designated` is another server, nothing more is committed. The term then
-    /// ends when all learners have left, or after syncLimit.
+    /// `Established`, from an earlier term. If `designated` is another server, this leader commits nothing more. Its
+    /// term then ends when all learners have left, or after syncLimit.
     Activate {
         /// The new configuration.
         membership: Arc<Membership>,
@@ -564,8 +564,8 @@ impl Leader {
                 return self.retire_if_overdue();
             }
             let mut alive = vec![self.options.my_id];
-            // Observers acknowledge no proposals, so they do not count, even if a proposed configuration makes them voters. Those that
-            // became voters when this term began have `syncLimit` to reconnect as followers.
+            // Observers acknowledge no proposals, so they do not count, even if a proposed configuration makes them
+            // voters. They do count for the first `syncLimit` ticks, so that new voters can reconnect as followers.
             let is_starting = self.tick <= u64::from(self.options.sync_limit);
             let alive_links = self
                 .links

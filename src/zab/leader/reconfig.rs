@@ -10,8 +10,9 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
 
-/// An activated configuration that a quorum has yet to save. Members save it when they learn of the activation. Only
-/// then do they answer the next ping, or leave for another leader.
+/// An activated configuration that a quorum has yet to save. A member saves the configuration when it learns of the
+/// activation, and only then answers the next ping or leaves for another leader. So a ping answer or a disconnect shows
+/// that the member has saved it.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the activation.
@@ -59,8 +60,9 @@ impl Leader {
         }
     }
 
-    /// The configuration that a learner activates at UPTODATE. Before the term is established this is the newest one,
-    /// which establishing activates. Afterwards it is the active one, because a proposal of this term may never commit.
+    /// The configuration to send with NEWLEADER, which the learner activates at UPTODATE. Before the term is
+    /// established this is the newest configuration, because establishing the term activates it. Afterwards it is the
+    /// active configuration, because one that was proposed in this term may never commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
         if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
     }
@@ -95,8 +97,9 @@ impl Leader {
     }
 
     /// Sets whether this server is still saving a configuration. A learner may use a `sync` to ask whether a quorum has
-    /// saved a reconfiguration. Ping rounds always count this server as having answered, so they cannot prove that
-    /// while it is saving. During that time, such a `sync` is answered only after a quorum has logged a later proposal.
+    /// saved a reconfiguration. Normally a ping round answers that question, but every round counts this server as part
+    /// of the quorum. That is wrong while this server is still saving. During that time, a `sync` is answered only
+    /// after a quorum has logged a later proposal.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
@@ -111,8 +114,8 @@ impl Leader {
     }
 
     /// Counts a disconnected learner as having saved the configuration, because learners save it before they leave for
-    /// the designated leader. A learner that crashed instead is counted wrongly. At worst, the others then need a
-    /// server of the previous configuration.
+    /// the designated leader. A learner that crashed instead is counted wrongly. At worst, the new members then cannot
+    /// start without a server of the previous configuration.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };
@@ -131,7 +134,7 @@ impl Leader {
         let my_id = self.options.my_id;
         let is_same_place = match (quorum_addresses(present, my_id), quorum_addresses(newest, my_id)) {
             (Some(before), Some(after)) => before == after,
-            // Learners reached this server although the previous configuration did not list it.
+            // The previous configuration has no address for this server, but the learners have reached it anyway.
             (None, Some(_)) => true,
             (_, None) => false,
         };

@@ -30,7 +30,7 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // The learner already has the snapshot, and times out unless the rest arrives soon.
+            // This stranger ranks higher: it already has the snapshot, and times out unless the rest arrives soon.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
@@ -46,8 +46,8 @@ impl Leader {
         self.links.contains_key(&link)
     }
 
-    /// The link of `server`, and whether it is following (true) or still joining (false). A following link counts only
-    /// if it was active within the last tick.
+    /// The link of `server`, and whether that server is following (true) or still joining (false). A following server
+    /// is returned only if its link was active within the last tick.
     pub fn present(&self, now: Instant, server: ServerId) -> Option<(LinkId, bool)> {
         let tick = 2 * self.half_tick;
         let (id, link) =

@@ -1,9 +1,10 @@
 //! Chooses between DIFF, TRUNC and SNAP with a pure function (Apache's `LearnerHandler.syncFollower`), and sends the
 //! packets.
 //!
-//! A DIFF needs a known base. That is the leader's own zxid, the ring's base, a record in the ring, or the start of an
-//! epoch within the ring (where no transaction can be missing). A tail that the leader does not have is truncated.
-//! Every other case needs a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
+//! A DIFF is possible only if the leader can find the learner's last zxid in its own history, the in-memory ring of
+//! committed records. The zxid must be the leader's own last zxid, the ring's base, a record in the ring, or the start
+//! of an epoch within the ring (where no transaction can be missing). If the learner's log ends with records that the
+//! leader does not have, they are truncated. Every other case needs a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
 
 use bytes::Bytes;
 

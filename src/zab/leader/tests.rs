@@ -266,7 +266,8 @@ fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal()
     }
 }
 
-/// Half of four voters intersect every quorum, but are still too few: they may not know the newest configuration.
+/// Two of four voters overlap with every quorum. They still must not overrule a voter with a longer history, because
+/// they may not know the newest configuration.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -629,7 +630,7 @@ fn no_room_is_made_for_strangers_and_for_promises_out_of_reach() {
     assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
 }
 
-/// Otherwise any peer that reaches the quorum port could exhaust the epochs.
+/// Without these limits, any peer that reaches the quorum port could exhaust the epochs.
 #[test]
 fn a_member_raises_the_epoch_a_little_only_and_a_stranger_not_at_all() {
     let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
@@ -983,7 +984,7 @@ fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease(
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     assert_eq!(actions(&mut leader), std::slice::from_ref(&answer));
-    // The leader still has its lease, but the learner's would last much longer. One round covers all questions.
+    // The leader still has its lease, but the learner's would last much longer. One ping round serves all requests.
     let later = woken + Duration::from_millis(600);
     for pings in [vec![PacketType::PING], vec![]] {
         leader.packet(later, A, question(), &history());
@@ -993,8 +994,9 @@ fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease(
     assert_eq!(actions(&mut leader), [answer.clone(), answer]);
 }
 
-/// A ping tells a learner at once that a session has left it. If the learner keeps reporting that session, the next
-/// ping repeats this. The notice never follows the response to a client that has returned with the session.
+/// When a session moves to another server, the leader informs the session's former learner at once with a ping. If the
+/// learner keeps reporting that session, the next ping repeats the notice. If the client returns to that learner first,
+/// the pending notice is dropped.
 #[test]
 fn a_learner_is_told_which_sessions_have_left_it() {
     let mut leader = established();
@@ -1053,7 +1055,8 @@ fn a_key_is_used_when_every_member_has_come_and_can_use_it() {
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "this server was set up so");
 }
 
-/// Otherwise any peer that reaches the port could close all client connections with one packet.
+/// If an untrusted stranger could make the leader withdraw the key, any peer that reaches the port could close all
+/// client connections with one packet.
 #[test]
 fn strangers_do_not_withdraw_the_key_unless_they_are_trusted() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {

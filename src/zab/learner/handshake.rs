@@ -92,9 +92,9 @@ impl Learner {
     /// compared.
     ///
     /// Records of epoch 0 come from a standalone server, and two such servers have different records with the same
-    /// zxids. Otherwise the history ids decide. Data from Apache or from earlier releases has no id. Such data is
-    /// suspect if the leader's history began empty under one of our leaders, because all followers of that leader
-    /// received the id.
+    /// zxids. For all other data, the history ids are compared. Data from Apache or from earlier releases has no id.
+    /// Such data is suspect if the leader's history began with an empty tree under one of our leaders. Every follower
+    /// of that leader received the id, so data without it probably comes from elsewhere.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
@@ -103,8 +103,8 @@ impl Learner {
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 
-    /// Whether this server has data, and the leader's history began with an empty tree later than this server's history
-    /// began.
+    /// Whether this server has data, and the leader's history is younger: it started from an empty tree after this
+    /// server's history had begun.
     pub fn has_younger_leader(&self) -> bool {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }

@@ -35,7 +35,7 @@ impl Learner {
                 self.act(LearnerAction::ReceiveSnapshot { zxid });
                 Ok(())
             }
-            // The DIFF would be relative to the reported zxid, not to the real log.
+            // This server reported a false last zxid to force a snapshot, so a DIFF would not match its real log.
             PacketType::DIFF | PacketType::TRUNC if self.options.want_snapshot => {
                 Err(Refusal::protocol(format!("received {:?} after requesting a snapshot", packet.kind)))
             }
@@ -155,9 +155,9 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// Rejects a configuration version that is implausibly high. Versions are zxids and never decrease, so no later
-    /// leader could replace it. An epoch slightly above the leader's is valid: the leader's data may have been restored
-    /// without its configuration.
+    /// Rejects a configuration whose version is implausibly high. Versions are zxids and never decrease, so no later
+    /// leader could replace such a configuration. A version whose epoch is only slightly above the leader's is
+    /// accepted, because the leader's data may have been restored without its configuration.
     fn check_version(&self, text: &[u8]) -> Result<(), Refusal> {
         let version = Zxid(version_of(text).unwrap_or(0));
         if !self.options.reconfig_enabled || version.epoch().is_in_reach_of(self.epoch) {
@@ -173,9 +173,9 @@ impl Learner {
     /// joining learners. Only COMMITANDACTIVATE may activate it. A learner that activated it at UPTODATE would vote and
     /// be counted without a quorum of the previous configuration (seed 1319 of the simulator).
     ///
-    /// The start of this term activates a configuration of any other epoch. Either an earlier term proposed that
-    /// configuration, or the configuration files predate the data. The latter happens because an Apache leader restarts
-    /// at epoch 1 after a data wipe, regardless of its configuration's version.
+    /// A configuration whose version is from any other epoch is not such a proposal, because the start of this term
+    /// activates it. Either an earlier term proposed it, or the configuration files were kept when the data was wiped.
+    /// After a wipe, an Apache leader restarts at epoch 1, regardless of its configuration's version.
     fn is_only_proposed(&self, text: &[u8]) -> bool {
         version_of(text)
             .map(Zxid)
@@ -244,7 +244,7 @@ impl Learner {
     fn log_committed(&mut self) {
         let is_behind_new_leader = self.phase == LearnerPhase::AwaitUpToDate;
         while let Some((_, record)) = self.unlogged.front().filter(|_| self.committed_count > 0) {
-            // This configuration must be activated after NEWLEADER's, which waits for UPTODATE.
+            // Hold back a reconfiguration until UPTODATE has activated the earlier configuration from NEWLEADER.
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }

@@ -468,8 +468,9 @@ fn new_leader_has_to_be_of_this_epoch_and_brings_the_configuration() {
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
 }
 
-/// A configuration proposed in the leader's own term may never commit. A configuration of any other epoch is activated.
-/// A later epoch occurs under an Apache leader whose data was wiped but whose configuration files were kept.
+/// A configuration proposed in the leader's own term may never commit, so UPTODATE does not activate it. UPTODATE
+/// activates a configuration of any other epoch. That epoch can even be later than the leader's, if an Apache leader's
+/// data was wiped but its configuration files were kept.
 #[test]
 fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() {
     for (version, is_activated) in [("500000000", true), ("500000007", false), ("400000007", true), ("900000007", true)]
@@ -660,7 +661,7 @@ fn an_epoch_that_has_no_next_is_refused() {
     }
 }
 
-/// Otherwise any peer at the leader's address could exhaust the epochs of all members.
+/// Without this limit, any peer at the leader's address could exhaust the epochs of all members.
 #[test]
 fn one_leader_alone_raises_the_epoch_a_little_only() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {

@@ -2,8 +2,9 @@
 //!
 //! A server is a log, epoch files and a disk that processes a queue in order. Its tree is the applied part of the log.
 //! A crash keeps completed operations and a random part of the queue, and loses everything else. Each link is FIFO, but
-//! different links are not ordered. A cut link loses its messages, and each end notices at a different time. Elections
-//! are an oracle that is sometimes wrong, because safety must not depend on them. Time advances at random.
+//! different links are not ordered. A cut link loses its messages, and each end notices at a different time. There is
+//! no real election: the scheduler picks the leader, and sometimes picks a wrong one, because safety must not depend on
+//! elections. Time advances at random.
 //!
 //! `canonical` lists all committed transactions in order. It only grows, and the `checkers` compare all logs with it.
 

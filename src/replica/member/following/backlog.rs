@@ -12,7 +12,8 @@ use crate::zab::WAITING_BYTES_MAX;
 /// MiB, `zab::history`), so that a learner with a slow disk can join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The limit until the log has caught up once. Records queued during a long disk operation arrive all at once.
+/// The higher limit that applies until the log has caught up for the first time. The records that were queued during a
+/// long disk operation arrive all at once.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
 /// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot

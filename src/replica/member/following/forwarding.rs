@@ -117,7 +117,7 @@ impl Forwarding {
     /// state before the record.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // If no client waits for a createSession, it may be the first step of closing that session.
+        // A close that takes several transactions begins with a createSession record, so check for that too.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);

@@ -34,11 +34,12 @@ impl Reconfiguration {
     }
 
     /// Call this when a configuration is activated. If a local client requested it and the leader is unchanged, returns
-    /// the client's session. The caller must then send a `sync` with that session id, and the client's response waits
-    /// for the `sync`.
+    /// the client's session. The caller must then send a `sync` with that session id, to learn when a quorum has saved
+    /// the configuration. The client's response waits for that `sync`.
     ///
-    /// The leader answers the `sync` when a quorum has answered a later ping or acknowledged a later proposal. A new
-    /// leader could not give that confirmation.
+    /// The leader answers the `sync` when a quorum has answered a later ping or acknowledged a later proposal. Members
+    /// do either only after saving the configuration. If the leader changes, no `sync` is sent, because the new leader
+    /// could not give that confirmation.
     pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
         let session = self.requested_by.take().filter(|_| leader_stays);
         self.awaits_quorum |= session.is_some();
@@ -88,7 +89,7 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
         // Configurations before NEWLEADER may be outdated. NEWLEADER has the current one.
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
         if is_current && !can_keep(cx.configurations.active(), text) {
-            // An acknowledgement would mean that this server uses the new configuration.
+            // Leave instead of acknowledging, which would promise that this server uses the new configuration.
             cx.abstain();
             return Err(StepDown::because(
                 "the ensemble was reconfigured, and reconfigEnabled is false on this server",
@@ -102,9 +103,10 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
     Ok(())
 }
 
-/// Whether this server can safely keep its own configuration. Without `reconfigEnabled` it does not save others (ZOOKEEPER-3829), and
-/// the operator keeps the files equal. Apache's server acknowledges a reconfiguration that it does not save. After a restart such
-/// servers can form a quorum of the old configuration and elect a second leader.
+/// Whether this server can safely follow the leader while keeping its own configuration. Without `reconfigEnabled` a
+/// server never saves another configuration (ZOOKEEPER-3829), and the operator keeps the files equal. Following is
+/// unsafe if the ensemble was reconfigured. An Apache server follows anyway, and acknowledges a reconfiguration that it
+/// does not save. After a restart, such servers can form a quorum of the old configuration and elect a second leader.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {

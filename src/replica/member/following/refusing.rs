@@ -1,14 +1,16 @@
 //! A member refuses to follow a leader if adopting the leader's unrelated history would delete the member's data.
 //!
-//! If several members lost their disks, they may have elected a leader without data, and ZAB alone would delete the data of the next member
-//! that joins. So each history has an id ([`HistoryId`]), which members save with the data. If the leader's id differs, or this server was
-//! standalone until now, the member accepts only a whole snapshot from it, no single records ([`crate::zab::Learner`]). The snapshot shows
-//! whether it contains this member's data ([`View::loss_by`](crate::tree::View::loss_by)).
+//! If several members lost their disks, they may have elected a leader without data, and ZAB alone would delete the
+//! data of the next member that joins. So each history has an id ([`HistoryId`]), which members save with the data. If
+//! the leader's id differs, or this server was standalone until now, the member rejects DIFF and TRUNC and accepts only
+//! a whole snapshot ([`crate::zab::Learner`]). Before installing the snapshot, the member checks whether it contains
+//! the member's own data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
 //! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
-//! by epoch and length, so the member follows, and the storage keeps the replaced files. There are two exceptions. A
-//! history that began later never replaces an older one, even if it has reached a later epoch. A standalone server's
-//! data is not replaced either, because it has no epoch that a vote could compare.
+//! by epoch and length. A member with the losing history follows the winner, and the storage keeps the replaced files.
+//! In two cases the member refuses even then. First, a history that began later never replaces an older one, even if it
+//! has reached a later epoch. Second, a standalone server's data is never replaced, because it has no epoch that a vote
+//! could compare.
 //!
 //! A member that has refused keeps its data, serves no clients and sits out elections, so the others continue without
 //! it. It periodically looks for a leader again, without a vote, because the operator may have changed the ensemble's
@@ -21,7 +23,8 @@ use crate::storage::epochs::EpochChange;
 use crate::tree::{Loss, Tree};
 use crate::zab::Learner;
 
-/// The leader's history id, to be saved with its data, or at once if this member has no data.
+/// The leader's history id, if it should be saved now. It is saved together with the `current` epoch, when this member
+/// has the leader's data. A member without data saves it at once.
 pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
     let leaders = zab.leaders_history();
     let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
@@ -57,8 +60,8 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
             && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
-/// The local data that would be lost to a leader with a different history and an earlier epoch. Such a leader cannot
-/// even send its snapshot.
+/// The local data that would be lost by following a leader with a different history and an earlier epoch. The handshake
+/// with such a leader fails before it can send a snapshot, so the data is compared with an empty tree.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     let is_younger = zab.epoch() == Epoch(0)
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

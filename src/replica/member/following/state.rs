@@ -36,7 +36,8 @@ pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 /// in memory, and the operation may take minutes.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
-/// Pause between reads once half of that memory is in use. It ends when the disk operation completes.
+/// Pause between reads once the data that waits for a disk operation fills half of the memory allowed for it. The pause
+/// ends when that operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
@@ -96,7 +97,7 @@ impl Following {
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
             panic!("a learner starts serving once");
         };
-        // The leader finished sending its snapshot before the ACK of NEWLEADER, and thus before UPTODATE.
+        // The fuzzy part is over: the leader finished its snapshot before the ACK of NEWLEADER, so before UPTODATE.
         cx.core.pipeline_mut().end_fuzzy();
         cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfiguring::write_config_znode(cx);
@@ -136,9 +137,9 @@ impl Following {
     /// local history.
     ///
     /// A follower that requests a snapshot hides its history, and so does not count towards the quorum that establishes
-    /// an epoch. This leader already has that quorum, but a newly elected one might need this server for it. In seed
-    /// 452268 of the simulator, only two members were left. Their attempts failed in turn: one because this server hid
-    /// its history, the next because it did not.
+    /// an epoch. This leader already has that quorum, but a newly elected one might need this server for it. Seed
+    /// 452268 of the simulator showed this with only two members left. When this server hid its history, the new leader
+    /// had no quorum. When it did not, synchronization failed again, and the two failures alternated.
     pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
         cx.handover.request_snapshot_from(self.zab.leader());
         StepDown::because(format!("{why}: requesting a snapshot"))

@@ -1,9 +1,10 @@
 //! The key from which session passwords are derived, in an ensemble (see `session::password` for its use).
 //!
-//! The leader activates a key when every member has connected and can use it. When a server connects that cannot (an Apache server, or an
-//! earlier release), the leader withdraws the key. Each member then closes the connections whose clients received passwords derived from
-//! it. The clients connect again, keep their sessions, and receive Apache's passwords. The new server waits for that, unless it is needed for a
-//! quorum (`zab::leader::keys`).
+//! The leader activates a key when every member has connected and can use it. When a server without key support
+//! connects (an Apache server, or an earlier release), the leader withdraws the key. Each member then closes the
+//! connections whose clients received passwords derived from it. The clients connect again, keep their sessions, and
+//! receive passwords computed as in Apache. The new server may join only after that, unless it is needed for a quorum
+//! (`zab::leader::keys`).
 //!
 //! All of this follows from the replicated state, so a new leader continues where the last one stopped.
 

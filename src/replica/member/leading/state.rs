@@ -69,7 +69,7 @@ enum Phase {
 impl Leading {
     /// Starts leading after an election.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // A member in doubt votes only after all others have answered, so its vote cannot overrule another member's.
+        // A leader in doubt must not overrule a longer history: it voted only after all other voters had answered.
         options.is_counted = !doubt::is_in_doubt(cx);
         options.is_named = options.history != HistoryId::UNKNOWN;
         if !options.is_named {
@@ -369,7 +369,7 @@ impl Leading {
             "a learner needs a snapshot at {zxid}, but the committed state is at {at}"
         );
         let sessions = cx.core.pipeline().sessions_at(at);
-        // The learner may become leader before it receives another packet, and must then complete the reconfiguration.
+        // Include a pending reconfiguration: the learner may become leader right after this, and must complete it.
         let configuration = cx.configurations.last_seen().filter(|newest| newest.version <= at.0).cloned();
         self.links.emit_in_order(cx.core, link, Action::SnapshotToLink { link, version, sessions, configuration });
     }
@@ -656,9 +656,9 @@ impl Leading {
 
     /// Call this after each request. A reconfiguration ends its batch, because later records need a different quorum.
     ///
-    /// The proposal is sent while this server saves the configuration. Suppose that the save fails and the new
-    /// configuration has no quorum without this server. Then the members that acknowledged it cannot elect a leader
-    /// until the save succeeds.
+    /// The proposal is sent while this server is still saving the configuration. That has a cost if the save fails and
+    /// the new configuration has no quorum without this server. The members that acknowledged the proposal then cannot
+    /// elect a leader until the save succeeds.
     fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
         let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };
         if let Some(zxid) = cx.core.open().last() {

@@ -118,7 +118,7 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     if may_act {
         return can_take_session(zab, cx, link, session);
     }
-    // Only the learner knows its local sessions.
+    // A session that is not live here may be a local session, which only the learner knows.
     let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(owner);
     learner.bar();
     is_held_here

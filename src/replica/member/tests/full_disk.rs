@@ -111,7 +111,7 @@ fn where_all_disks_are_full_leaders_change_ever_more_rarely() {
     assert!(world.standings().contains(&Standing::Leading), "{:?}", world.standings());
 }
 
-/// One forwarded write once blocked the whole ensemble.
+/// Regression test: a single forwarded write that waited for log space used to block the whole ensemble.
 #[test]
 fn a_learners_client_that_waits_for_room_holds_up_its_own_server_only() {
     let mut world = led();
@@ -161,8 +161,8 @@ fn what_waits_for_room_is_refused_when_its_session_has_been_elsewhere_meanwhile(
     assert!(world.servers[&3].core().pipeline().view().znode("/left-behind").is_none());
 }
 
-/// A learner cannot reject committed writes, and must not crash because of them. But only the leader's transactions can
-/// delete its znodes.
+/// A learner that is out of memory cannot reject committed writes, and must not crash because of them, so it leaves. It
+/// must also come back, because only the leader's transactions can delete znodes and free its memory.
 #[test]
 fn a_follower_without_memory_leaves_and_comes_back() {
     let mut world = led();

@@ -206,8 +206,8 @@ fn without_reconfig_enabled_everybody_keeps_his_own() {
     assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
 }
 
-/// Before ZOOKEEPER-3829, Apache's leaders give this version to the configuration from their files, regardless of
-/// `reconfigEnabled`.
+/// Before ZOOKEEPER-3829, an Apache leader sets the version of the configuration from its files to the first zxid of
+/// its epoch, regardless of `reconfigEnabled`. That version does not indicate a reconfiguration.
 #[test]
 fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_the_first_version_of_its_epoch() {
     let mut world = World::new();

@@ -160,8 +160,9 @@ fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
     assert!(matches!(kinds[..], [ReplyKind::Answer(_), ReplyKind::Last(_)]), "{kinds:?}");
 }
 
-/// Without a lease, a leader's shards answer no client. Apache's leader keeps answering, so its clients keep their
-/// sessions.
+/// Without a lease, a leader's shards answer no client, so clients cannot keep their sessions alive. Apache's leader
+/// keeps answering, and its clients keep their sessions. So time without a lease must not count against sessions here
+/// either.
 #[test]
 fn time_without_a_lease_does_not_count_against_sessions() {
     let mut world = World::new();
@@ -173,7 +174,7 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // Three seconds were left when the lease expired. Rounding the gap down to ticks costs less than two.
+    // The session had 3 s left when the lease expired. Rounding the gap down to ticks takes less than 2 s of that.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to come back");
     world.run(6_000);

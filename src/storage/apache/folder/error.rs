@@ -28,7 +28,8 @@ pub enum ReadError {
         /// The zxid of the oldest snapshot.
         oldest: Zxid,
     },
-    /// Without extended types, TTL znodes look like ephemerals of lost sessions.
+    /// The data has TTL znodes, but extended types are disabled. These znodes would be mistaken for ephemerals whose
+    /// sessions no longer exist.
     #[error("the data has {0} TTL znodes, which would be deleted because extendedTypesEnabled is not set")]
     TtlDisabled(usize),
     /// A member's digests never matched, so no earlier state is known to be correct. Later transactions from the leader

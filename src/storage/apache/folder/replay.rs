@@ -53,8 +53,8 @@ pub(super) struct Replay {
     damage: Damage,
     /// All further records are dropped.
     is_cut: bool,
-    /// A corrupted record. It is harmless if the next valid record leaves no gap: it was a torn write, or the snapshot
-    /// contains it.
+    /// A corrupted record that may be harmless. If the next valid record leaves no gap in the zxids, nothing was lost:
+    /// the corrupted record was a torn write, or the snapshot already contains its transaction.
     suspect: Option<Suspect>,
 }
 
@@ -141,7 +141,7 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // The record is needed. A following record with the same zxid would only be client data.
+                        // The damaged record is needed. A later record with its zxid could only be client data.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });

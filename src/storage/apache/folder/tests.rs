@@ -164,7 +164,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // Older releases stop after the first checksum. Exactly 21 more bytes look like a last-zxid trailer.
+        // Older releases end at the first checksum. A cut 21 bytes later looks like a corrupted last-zxid trailer.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

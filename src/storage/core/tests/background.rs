@@ -150,7 +150,8 @@ fn a_busy_log_lets_one_slice_pass_a_frame() {
 }
 
 /// A log sync also waits for snapshot data in the device's cache, so the snapshot pauses between slices. It does not
-/// pause if no client writes, if the log outgrows it, or if a full disk waits for its purge.
+/// pause if no client writes, or if the log grows too fast. It also does not pause on a full disk, where writes wait
+/// for the purge that follows the snapshot.
 #[test]
 fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
     for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (300, false, false), (1, true, false)] {
@@ -195,8 +196,8 @@ fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
     }
 }
 
-/// While a snapshot holds its version, data that clients overwrite stays in memory. So the version is released before
-/// verification, which may take as long as writing.
+/// While a snapshot holds its version of the tree, data that clients overwrite stays in memory. So the snapshot
+/// releases the version before it is verified, because verification may take as long as writing.
 #[test]
 fn a_snapshot_gives_up_its_version_when_everything_is_written() {
     struct Held {

@@ -121,8 +121,8 @@ fn a_voter_that_observes_does_not_count() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingEpochs);
 }
 
-/// The data was wiped but the configuration files were kept. A lower epoch would make every reconfiguration older than
-/// the active configuration.
+/// The data was wiped but the configuration files were kept. A configuration's version is a zxid. So in an epoch below
+/// that of the active configuration, every reconfiguration would get an older version and be ignored.
 #[test]
 fn the_epoch_is_beyond_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
@@ -208,8 +208,8 @@ fn a_reconfiguration_needs_both_quorums_and_what_is_before_it_only_one() {
     assert_eq!(all_acknowledge(&mut leader, &[d], 4).last(), Some(&committed(4)));
 }
 
-/// Simulator seed 1319: a learner that joined meanwhile activated a configuration that the previous quorum had not
-/// acknowledged yet.
+/// Simulator seed 1319: a learner joined while a reconfiguration was uncommitted. It activated the new configuration
+/// before a quorum of the previous one had acknowledged it.
 #[test]
 fn who_joins_while_a_reconfiguration_waits_is_told_what_holds_and_then_what_is_proposed() {
     let mut leader = leading();
@@ -395,7 +395,8 @@ fn one_at_a_time() {
     reconfigure(&mut leader, "server.1=a:1:2", 2);
 }
 
-/// The server would receive the reconfiguration as committed history, which does not activate it.
+/// If its link stayed open, the joining server would receive the reconfiguration as committed history, and would never
+/// activate it.
 #[test]
 fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_reconfiguration() {
     let mut leader = leading();
