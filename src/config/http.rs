@@ -101,7 +101,7 @@ impl AdminConfig {
     }
 }
 
-/// As in Apache's server, HTTPS uses the stores of the quorum and not those of the client port.
+/// As in Apache's server, HTTPS uses the key store and trust store of the quorum, not those of the client port.
 fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
     let (keys, trust) = (StoreSettings::quorum_keys(settings), StoreSettings::quorum_trust(settings));
     let mut enabled = |key| settings.flag(key, false).then(|| settings.text(key)).flatten();

@@ -40,14 +40,15 @@ impl DiskWatch {
     }
 }
 
-/// The replica's side: looks for operations that do not end, and decides which operations count.
+/// Runs on the replica's thread. It detects disk operations that hang, and decides which slow operations count in the
+/// metric.
 #[derive(Debug)]
 pub struct HangWatch {
     threshold: Duration,
     /// The start time of the last operation that caused a warning, and the duration at which it causes the next
     /// warning.
     told: Option<(u64, Duration)>,
-    /// Operations that began before this instant belong to a stall that was counted.
+    /// Operations that began before this instant belong to a stall that was already counted.
     counted_until: Instant,
 }
 
@@ -86,13 +87,14 @@ impl HangWatch {
     }
 }
 
-/// The log thread's side: operations that have ended and took too long.
+/// Runs on the log thread. It warns about disk operations that have ended and took too long.
 #[derive(Debug)]
 pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The last slow step, unless a slow write explains it.
+    /// The time span of the log core's last slow step. It is cleared when a slow write is reported, because that write
+    /// explains the delay.
     step: Option<Range<Instant>>,
 }
 
@@ -215,7 +217,8 @@ mod tests {
         assert!(hangs.note_slow(ended..ended + 30 * MS), "the next one was not");
     }
 
-    /// A step blocks while an earlier write is in flight. The replica can see either of them first.
+    /// A step of the log core blocks while an earlier write is still in flight. The replica may notice either operation
+    /// first.
     #[test]
     fn operations_that_share_a_stall_count_once_in_any_order() {
         let (write, step) = (Instant(5_000_000), Instant(5_000_300));

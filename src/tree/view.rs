@@ -49,7 +49,7 @@ impl View {
         }
     }
 
-    /// A second handle, which must not be read without a pin of this version.
+    /// Returns a second handle to the same state. The caller may read it only while it holds a pin of this version.
     pub(super) fn share(&self) -> Self {
         Self {
             nodes: self.nodes.share(),
@@ -250,7 +250,8 @@ impl Deref for Version {
 /// A resumable walk over all znodes of a version. Snapshots use it to make progress between log batches.
 ///
 /// Each znode is visited once, in no particular order, so a parent may come after its child. If the walk is the only
-/// holder of the version, it releases the memory it has passed. That is why it gives no other access to the version.
+/// holder of the version, it releases the znodes that it has passed, so that their memory can be freed early. Released
+/// znodes must not be read again, so a walk offers no other access to its version.
 pub struct Walk {
     version: Version,
     /// The position to resume from. `None` before the first visit.

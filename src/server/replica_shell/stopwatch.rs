@@ -117,7 +117,7 @@ impl Stopwatch {
     pub(super) fn commanded(&mut self, command: &Command) {
         match command {
             Command::Snapshot(_) => self.snapshot_begun = Some(clock::now()),
-            // Both cancel a running snapshot.
+            // Both commands cancel a running snapshot.
             Command::Truncate { .. } | Command::Install { .. } => self.snapshot_begun = None,
             _ => {}
         }

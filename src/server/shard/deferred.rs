@@ -1,4 +1,4 @@
-//! Output whose watch events are not copied yet.
+//! Connection output that refers to shared watch events instead of holding copies of them.
 //!
 //! One batch can cause millions of events: its changes times their watchers. So a large fan-out encodes each event
 //! once, into a [`Block`] that the watchers share. A watcher only notes which of them it gets. When its socket is

@@ -15,7 +15,7 @@ use super::connection::Stage;
 use super::deferred::{Block, Deferred};
 use super::{LENGTH_FIELD_LEN, State};
 
-/// Events are copied until a turn has this much output, which takes about 3 ms.
+/// Events are copied to each watcher until the turn has produced this many bytes. Copying this much takes about 3 ms.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
 /// Changes fire one by one until a turn has visited this many watches. A visit need not produce output.
