@@ -163,15 +163,6 @@ pub(super) enum SnapshotCommand {
     Verify(InspectArgs),
 }
 
-/// Subcommands of `dashboard`.
-#[derive(Clone, Copy, Debug, Subcommand)]
-pub(super) enum DashboardCommand {
-    /// Print a Grafana dashboard as JSON. Load it with Dashboards > New > Import, or provision it as a file.
-    Grafana,
-    /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
-    Alerts,
-}
-
 /// The files to inspect. Nothing is changed or locked, so a server may be running.
 #[derive(Args, Clone, Debug)]
 pub(super) struct InspectArgs {
