@@ -23,7 +23,7 @@ pub struct Keyed {
 }
 
 impl Keyed {
-    /// Adds the measurements of an earlier period. Learners that have left since are omitted, which bounds their number.
+    /// Adds the measurements of an earlier period. It omits learners that have left, which bounds their number.
     pub(super) fn add_earlier(&mut self, earlier: &Self) {
         self.reads.add_earlier(&earlier.reads, Distribution::merge);
         self.writes.add_earlier(&earlier.writes, Distribution::merge);
@@ -60,8 +60,8 @@ pub struct QuotaSums {
     pub(super) bytes_usage: i64,
 }
 
-/// Reads all quotas (Apache's `QuotaMetricsUtils`). Clients can create any number of quotas, so never call this on a
-/// shard.
+/// Reads all quotas (Apache's `QuotaMetricsUtils`). Clients can create any number of quotas, so this may take a long
+/// time. Never call it on a shard.
 pub fn quotas(view: &View) -> Namespaces<QuotaSums> {
     let read = |path: String| StatsTrack::parse(view.znode(&path).and_then(|znode| znode.data()).unwrap_or_default());
     let add = |sum: &mut i64, value: Option<i64>| *sum = sum.saturating_add(value.unwrap_or(-1));

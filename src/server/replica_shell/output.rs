@@ -69,8 +69,9 @@ impl ClientPorts {
 
 impl Output {
     /// Performs all pending actions. A send waits while the receiver's inbox is full, which provides back-pressure.
-    /// This cannot deadlock. Shards keep draining their inboxes while they wait for the replica's. The log does not,
-    /// but its inbox is never full (`LOG_INBOX_MAX`).
+    /// This cannot deadlock. A shard keeps draining its own inbox while it waits for space in the replica's inbox. The
+    /// log thread does not drain its inbox while it waits, but that inbox is large enough never to fill up
+    /// (`LOG_INBOX_MAX`).
     pub(super) async fn perform(&mut self, replica: &mut Replica) {
         while let Some(action) = replica.poll_action() {
             match action {
@@ -104,7 +105,8 @@ impl Output {
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 
-    /// Adds the shell's metrics to an answer, and announces a new version before a shard receives it.
+    /// Prepares a message for a shard. Adds the shell's metrics to the answer for a four-letter command. If the message
+    /// carries a new version of the tree, announces that version before the shard receives it.
     fn prepare_for_shard(&mut self, shard: usize, message: &mut ToShard) {
         match message {
             ToShard::Answer(ask, gathered) => {
@@ -114,14 +116,16 @@ impl Output {
                     ensemble.contacts = peers.contacts();
                 }
                 self.add_send_queues(gathered);
-                if ask.question == Question::Stats {
-                    self.audit(|audit| gathered.parts.push(Part(Arc::new(audit.figures()))));
-                }
-                if matches!(ask.question, Question::Stats | Question::ResetStats) {
-                    self.measure(|meters| gathered.parts.extend(meters.parts()));
-                }
-                if ask.question == Question::ResetStats {
-                    self.measure(|meters| meters.reset(recorded(gathered)));
+                match ask.question {
+                    Question::ResetStats => self.measure(|meters| {
+                        gathered.parts.extend(meters.parts());
+                        meters.reset(recorded(gathered));
+                    }),
+                    Question::Stats => {
+                        self.measure(|meters| gathered.parts.extend(meters.parts()));
+                        self.audit(|audit| gathered.parts.push(Part(Arc::new(audit.figures()))));
+                    }
+                    _ => {}
                 }
             }
             ToShard::Published(published) => {

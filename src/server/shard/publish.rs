@@ -86,7 +86,8 @@ impl Shard {
     }
 }
 
-/// Prefetches the next paths together. In a large batch none is cached, and each would stall on memory in turn.
+/// Prefetches the paths of the next changes together. In a large batch none of them is in the CPU cache, so each would
+/// otherwise cause its own memory stall.
 fn look_ahead(changes: &[Change]) {
     if let Some(next) = changes.first_chunk::<AHEAD_MAX>() {
         black_box(next.iter().fold(0, |seen, change| seen ^ change.path.len()));

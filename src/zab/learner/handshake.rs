@@ -116,8 +116,8 @@ impl Learner {
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 
-    /// Whether this server has data, and the leader's history began with an empty tree later than this server's history
-    /// began.
+    /// Whether this server has data, and the leader's history is younger: it started from an empty tree after this
+    /// server's history had begun.
     pub fn has_younger_leader(&self) -> bool {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }
