@@ -66,7 +66,7 @@ impl Subtrees {
         self.update(parent, |subtree, total| {
             total.znodes += usage.znodes;
             total.bytes += usage.bytes;
-            lowest_large = lowest_large.or((total.znodes >= LARGE).then_some(subtree));
+            lowest_large = lowest_large.or_else(|| (total.znodes >= LARGE).then_some(subtree));
         });
         self.mark(lowest_large);
     }
@@ -75,7 +75,7 @@ impl Subtrees {
     pub(super) fn remove(&mut self, parent: SubtreeId, bytes: usize) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
-            lowest_large = lowest_large.or((total.znodes >= LARGE).then_some(subtree));
+            lowest_large = lowest_large.or_else(|| (total.znodes >= LARGE).then_some(subtree));
             total.znodes -= 1;
             total.bytes = total.bytes.wrapping_sub(bytes as u64);
         });

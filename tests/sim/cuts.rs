@@ -94,7 +94,8 @@ impl World {
             self.trace(|| format!("fault: all machines stop in the promotion that {server} has saved"));
             for own in &mut self.servers {
                 own.is_kept_down = true;
-                own.crash_after.get_or_insert((self.cuts.below(4) as u32, Crash::PowerCut));
+                let steps = self.cuts.below(4) as u32;
+                own.crash_after.get_or_insert((steps, Crash::PowerCut));
             }
         }
     }

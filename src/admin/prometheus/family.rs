@@ -31,7 +31,7 @@ pub(super) enum Value {
     /// Of a counter or a gauge.
     Number(f64),
     Summary(Summary),
-    Histogram(Histogram),
+    Histogram(Box<Histogram>),
 }
 
 #[derive(Debug)]
@@ -86,6 +86,6 @@ impl From<bool> for Value {
 
 impl From<&crate::latency::Histogram> for Value {
     fn from(latencies: &crate::latency::Histogram) -> Self {
-        Self::Histogram(Histogram::of(latencies))
+        Self::Histogram(Box::new(Histogram::of(latencies)))
     }
 }
