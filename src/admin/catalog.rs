@@ -8,7 +8,7 @@ use super::keyed::{Keyed, QuotaSums};
 use super::status::{LeaderStatus, ResponseBytes, Status};
 use crate::latency::{Distribution, Histogram, Namespaces};
 
-/// Microseconds per millisecond. Times are recorded in the former and reported in the latter.
+/// Microseconds per millisecond. Times are recorded in microseconds and reported in milliseconds.
 pub(super) const MS: u64 = 1000;
 
 static NO_VALUES: LazyLock<Distribution> = LazyLock::new(Distribution::default);
@@ -33,9 +33,9 @@ pub(super) enum Kind {
 
 pub(super) enum Value<'a> {
     Integer(i128),
-    /// A numerator and a denominator. It is zero if the denominator is zero.
+    /// A numerator and a denominator. The fraction counts as zero if the denominator is zero.
     Fraction(u64, u64),
-    /// Apache's basic summary. The values are reported divided by the number.
+    /// Apache's basic summary, and a divisor that converts its values to the reported unit.
     Summary(&'a Distribution, u64),
     /// Apache's advanced summary, which has percentiles.
     Latency(&'a Histogram),

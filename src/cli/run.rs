@@ -223,8 +223,8 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
 /// The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP does not count as a second
 /// signal, because a closing terminal can send it twice.
 ///
-/// A signal during an import or the recovery exits at once, because both survive a crash. This needs a handler: the
-/// first process of a container ignores signals that have none.
+/// During an import or the recovery, a signal ends the process at once. That is safe, because both survive a crash. It
+/// still needs a handler: PID 1 of a container ignores signals without one.
 fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<signal::Watch> {
     let exit = |code: u8| {
         // Acknowledged writes are already on disk.

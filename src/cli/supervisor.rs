@@ -1,7 +1,7 @@
 //! Stops the running server, either for good after a signal, or for the admin command `restore`.
 //!
 //! A restore stages its file on an HTTP worker thread, and then stops the server. The main thread installs the file and
-//! starts a new server in the same process. The HTTP thread keeps running, and responds at the end.
+//! starts a new server in the same process. The HTTP thread keeps running, and responds when the restore is complete.
 
 use std::io::Read;
 use std::sync::mpsc::{self, Sender};

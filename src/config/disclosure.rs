@@ -65,7 +65,8 @@ fn shown(key: &str, value: &str) -> Shown {
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };
     }
     let key = key.to_ascii_lowercase();
-    // Properties files have no comments after a value, but people write them. A missing line break adds a `=`.
+    // Hide values that may include a secret by accident: `#` starts a trailing comment, which properties files do not
+    // support, and `=` suggests two settings on one line.
     let has_more = value.contains(['#', '=']);
     if has_more || SECRET_ENDINGS.iter().any(|end| key.ends_with(end)) { Shown::Key } else { Shown::KeyAndValue }
 }

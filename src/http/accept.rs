@@ -33,20 +33,21 @@ const HEAD_BYTES_MAX: usize = 32 << 10;
 /// How long to wait after a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// New connections that are accepted before the open ones run again. With one at a time, busy connections would keep a
+/// How many connections are accepted before yielding to the open ones. If it were 1, busy connections would keep a
 /// health check waiting in the backlog for seconds.
 const ACCEPTS_AT_ONCE: u32 = 8;
 
-/// A connection is closed after this many requests. This bounds whatever pipelined requests can accumulate, and the
-/// data that one TLS key encrypts.
+/// A connection is closed after this many requests. This bounds the memory that pipelined requests can accumulate, and
+/// the amount of data that one TLS key encrypts.
 const REQUESTS_MAX: u32 = 1000;
 
 /// The pause before each TLS handshake. Handshakes are expensive, and without a pause a flood of them would keep the
 /// thread from accepting connections. With it, most connections of the flood are evicted before they cost anything.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
-/// How many file descriptors HTTP connections leave free, because the server stops if the log cannot open a file.
-/// Clients leave a third more, so health checks still work when clients have used all of theirs.
+/// How many file descriptors HTTP connections must leave free, because the server stops if the log cannot open a file.
+/// The reserve that ZooKeeper clients must leave is a third larger. Health checks can use the difference, so they still
+/// work when clients have reached their limit.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -89,7 +90,8 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
     }
 }
 
-/// Returns the socket unless it would occupy a reserved descriptor. It may take over that of an evicted connection.
+/// Returns the socket, unless it would use a reserved descriptor. In that case, evicts a connection and tries to move
+/// the socket to the freed descriptor.
 async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
     // A new descriptor has the lowest free number, so the number tells how many files are open.
     let fits =

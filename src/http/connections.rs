@@ -55,7 +55,7 @@ impl Connections {
         self.open.push(Connection { address, activity, task });
     }
 
-    /// Closes one connection of the address that has the most. Prefers the connection that has been idle longest.
+    /// Closes one connection from the address with the most connections. Prefers the one that has been idle longest.
     ///
     /// The newer half is spared. Otherwise, on a port full of busy connections, each new connection would replace the
     /// previous one before its request is read.
@@ -88,7 +88,7 @@ impl Activity {
         Instant(self.last.load(Ordering::Relaxed))
     }
 
-    /// The connection does not count as idle while the result exists. A handler must bound its own waits.
+    /// The connection does not count as idle until the returned guard is dropped, so a handler needs its own timeouts.
     pub(super) fn handling(&self) -> Handling<'_> {
         self.is_handling.store(true, Ordering::Relaxed);
         Handling(self)

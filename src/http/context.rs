@@ -23,8 +23,8 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server may take to report its status.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After a query, the next one of its kind waits this many times as long as the shards and the replica needed. A flood
-/// of requests therefore takes only a small part of their time.
+/// The pause between two queries of the same kind, as a multiple of the time that the shards and the replica needed for
+/// the first. A flood of requests therefore takes only a small part of their time.
 const PAUSE_FACTOR: u32 = 4;
 
 /// The longest such pause. On a busy server, a query spends most of its time waiting and costs little.
@@ -106,7 +106,7 @@ impl Context {
         let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // A separate task keeps the turn even if the client disconnects. Otherwise clients could skip the queue.
+        // A separate task holds the place in the queue. Otherwise clients could bypass the queue by disconnecting.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;

@@ -24,7 +24,7 @@ use crate::server::inspector::Inspector;
 /// Connections that may wait to be accepted on each port.
 const BACKLOG: u32 = 1024;
 
-/// The size of a connection's buffers in the kernel, which doubles it. By default they grow to several megabytes, and
+/// The size of each socket buffer; the kernel doubles this value. By default the buffers grow to several megabytes, and
 /// count against a container's memory limit.
 const SOCKET_BUFFER_BYTES: usize = 64 << 10;
 

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::time::WallTime;
 
-/// A file that others see only once it is complete. Only its owner can read it. Dropping it removes it.
+/// A file that appears under its final name only once it is complete. Only its owner can read it. It is removed if it
+/// is dropped before the commit.
 pub struct NewFile {
     path: PathBuf,
     file: File,

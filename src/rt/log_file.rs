@@ -96,7 +96,7 @@ impl Write for LogFile {
             len = self.follow_path()?;
         }
         if let Err(error) = self.file.write_all(bytes) {
-            // A full disk may have taken half a line.
+            // A full disk may have accepted only part of a line. Remove that part.
             let _ = self.file.set_len(len);
             return Err(error);
         }

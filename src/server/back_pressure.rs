@@ -1,9 +1,9 @@
 //! Decides how a shard treats a client that does not read its responses. It does no I/O, so the simulator runs it too.
 //!
 //! A client may send many requests before it reads the first response, and it pings while it reads slowly. At 1 MiB of
-//! unsent responses, its requests are no longer executed, but up to 8 MiB of them are still read. If it sends even
-//! more, up to 16 MiB of responses are prepared. Further requests stay in the socket, where their arrival still counts
-//! as a heartbeat.
+//! unsent responses, the shard stops executing the client's requests, but still reads up to 8 MiB of them. If the
+//! client sends more, the shard resumes until 16 MiB of responses are unsent. Further requests stay in the socket,
+//! where their arrival still counts as a heartbeat.
 
 /// A connection's requests are not executed while this many response bytes are unsent.
 const OUT_PAUSE_BYTES: usize = 1 << 20;

@@ -23,7 +23,8 @@ impl Backup {
     /// `observation` must be that of `dump`, which lists the sessions.
     pub fn new(observation: Observation) -> Self {
         let Observation { version, replica, status, .. } = observation;
-        // The replica's list can be a few transactions ahead. An ephemeral znode without its session would never expire.
+        // The replica's session list can be a few transactions newer than the tree, and so lack sessions that have just
+        // ended. Add the owners of all ephemerals, because an ephemeral without its session would never be deleted.
         let timeout_ms = status.about.conf.timeout_min_ms.cast_signed();
         let mut sessions: BTreeMap<_, _> = version.ephemeral_sessions().map(|session| (session, timeout_ms)).collect();
         sessions.extend(replica.iter().flat_map(|report| &report.sessions).map(|one| (one.session, one.timeout_ms)));

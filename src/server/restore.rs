@@ -28,7 +28,8 @@ const UPLOAD: &str = "restore.upload";
 /// Starts the name of a verified file. The rest of the name is the [`Plan`].
 const STAGED: &str = "restore.staged.";
 
-/// A file may have this fraction (1/n) of the free memory. Verifying it builds a second tree, which is larger than it.
+/// The file may be at most this fraction (1/n) of the free memory. Verification builds a second tree, which is larger
+/// than the file.
 const MEMORY_PART: u64 = 4;
 
 /// Why a restore failed.

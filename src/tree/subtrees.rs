@@ -2,9 +2,10 @@
 //!
 //! A new quota needs both numbers at once, on every member and in replay. `getAllChildrenNumber` needs the first.
 //!
-//! The totals are not part of the znodes, because a change would then copy all its ancestors for the next version. They
-//! are in one array that belongs to the writer, and each is linked to the total above it. A change follows these links,
-//! which costs a few instructions per level of its path. Versions get a copy of the count only for [`LARGE`] subtrees.
+//! The totals are not stored in the znodes, because each change would then have to copy all ancestors for the next
+//! version. Instead, the writer keeps them in one array, where each total links to the total of the parent znode. A
+//! change follows these links, which costs a few instructions per level of its path. Versions store the count only for
+//! [`LARGE`] subtrees.
 //!
 //! A znode has a total while it has children. The root has none, because the view already has these numbers.
 
@@ -37,7 +38,8 @@ struct Total {
 pub(super) struct Subtrees {
     totals: Vec<Total>,
     unused: Vec<SubtreeId>,
-    /// Subtrees whose counts in the view may be outdated, along with the counts above them. Empty between transactions.
+    /// Subtrees whose count in the view may be outdated, and with it the counts of their ancestors. Empty between
+    /// transactions.
     outdated: Vec<SubtreeId>,
 }
 
@@ -89,8 +91,8 @@ impl Subtrees {
         self.outdated.extend(outdated.filter(|subtree| self.outdated.last() != Some(subtree)));
     }
 
-    /// Updates the view's counts after [`Self::add`] and [`Self::remove`]. Doing this once per transaction matters when
-    /// it changes many znodes below thousands of large ancestors.
+    /// Updates the view's counts after [`Self::add`] and [`Self::remove`]. Call it once per transaction, not per znode:
+    /// a transaction can change many znodes that each have thousands of large ancestors.
     #[inline]
     pub(super) fn publish(&mut self, large: &mut Map<Descendants>, heap: &mut Heap) {
         while let Some(outdated) = self.outdated.pop() {
@@ -103,7 +105,7 @@ impl Subtrees {
         while let Some(&Total { above, znodes: count, .. }) = self.totals.get(subtree.index()) {
             match large.get_mut(heap, &subtree) {
                 _ if count < LARGE => _ = large.remove(heap, &subtree),
-                // An earlier call has continued from here, or the changes below cancel out.
+                // The ancestors are up to date: an earlier call has updated them, or the changes cancel out.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),

@@ -1,4 +1,5 @@
-//! Finds the watchers of many events together, for batches with more events and watchers than a turn can pair up.
+//! Fires the watches of many events together. Used for batches in which firing each event separately would take too
+//! long.
 //!
 //! [`WatchTable::fire`] visits every watcher of every event. A [`Burst`] first notes which events concern each watched
 //! path, as a bit set. It then visits each watcher of these paths once, and gives it all its events as one bit set. The
@@ -47,7 +48,7 @@ pub struct Burst {
 #[derive(Debug)]
 struct Touched {
     slot: PathSlot,
-    /// Its own events, by table.
+    /// The events on the path itself, for the data table and for the child table.
     data: Events,
     child: Events,
     /// The events of its descendants in the data table.
@@ -77,7 +78,8 @@ impl Touched {
 pub struct Fired {
     /// Each watcher with the events that it has not taken yet. There is at least one event.
     pub watchers: Vec<(Watcher, Events)>,
-    /// The number of watchers of each event, in binary: word `n` holds bit `n` of all these numbers.
+    /// The number of watchers of each event, as bit-sliced counters: bit `e` of word `n` is bit `n` of event `e`'s
+    /// count.
     digits: [Events; u32::BITS as usize],
     /// The number of watches that were visited.
     pub steps: usize,
@@ -161,7 +163,7 @@ impl Burst {
             self.heard.resize(table.left.len(), 0);
         }
         for touched in self.touched.drain(..) {
-            // Neighbors mostly have the same modes.
+            // Consecutive watchers usually have the same modes, so reuse the previous result.
             let (mut modes, mut events, mut all_modes) = (0, 0, 0);
             let words = table.paths.watchers(touched.slot).words();
             fired.steps += words.len();

@@ -161,7 +161,7 @@ pub fn join_leader(world: &World) -> Result<(), String> {
     let is_of_this_term = start.0 > old.version && random.one_in(2);
     let version = match Zxid(old.version + 1 + random.below(9) as i64) {
         _ if is_of_this_term => Zxid(start.0 + 1),
-        // Such a version would name a transaction that this term has yet to propose.
+        // Avoid the new epoch: this version would name a transaction that the leader has not proposed yet.
         version if version.epoch() == start.epoch() => Zxid::new(Epoch(start.epoch().0 + 1), 1),
         version => version,
     };

@@ -78,8 +78,8 @@ impl World {
         self.trace(|| format!("fault: {crash:?} in the reconfiguration of {server}, of all: {strikes_all}"));
     }
 
-    /// Called when a server has saved its configurations. If the proposed one promotes an observer, may stop all
-    /// machines within their next steps, until a quorum is healed.
+    /// Called when a server has saved its configurations. If the proposed one promotes an observer, this may stop all
+    /// machines within their next steps. They stay down until the simulator heals a quorum.
     pub fn may_stop_at_promotion(&mut self, server: usize) {
         if !self.plan.stops_at_promotion || !self.is_faulty {
             return;
@@ -88,7 +88,7 @@ impl World {
         let is_promoted =
             |id| committed.members.contains_key(&id) && !committed.is_participant(id) && next.is_participant(id);
         let has_saved = |other: &usize| self.files(*other).1.is_some_and(|own| own.version == next.version);
-        // No quorum can then ignore the proposal.
+        // Once a quorum has saved the proposal, every later quorum includes a server that knows it.
         let is_binding = Ledger::is_quorum(&committed, (0..self.servers.len()).filter(has_saved));
         if is_binding && (0..self.servers.len()).map(server_id).any(is_promoted) {
             self.trace(|| format!("fault: all machines stop in the promotion that {server} has saved"));

@@ -1,7 +1,7 @@
 //! Disks that hang in a write or in a sync, and the production code that reports them (`zoo_server::server::disk_watch`).
 //! The calls mirror `src/server/log_thread.rs` and `src/server/replica_shell`. The checks:
 //!
-//! - a slow write of the log is counted when it ends at the latest, whichever of its phases was slow;
+//! - a slow write of the log is counted no later than its end, whichever of its phases was slow;
 //! - it is counted at the first tick after the threshold, even if it still hangs;
 //! - nothing is counted while the disk is fast.
 //!

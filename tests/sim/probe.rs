@@ -37,11 +37,11 @@ const READ_AHEAD_REQUESTS: u64 = 55;
 /// The time between two turns of the client and of its connection's task.
 const TURN: u64 = 50_000;
 
-/// A session timeout that outlasts the worst delays of a healthy network, and the shortest timeout.
+/// Two session timeouts. The long one exceeds the worst delays of a healthy network.
 const TIMEOUT: u64 = 2_000_000;
 const TIMEOUT_SHORT: u64 = 400_000;
 
-/// How long a healthy server may take for anything.
+/// The longest time that a healthy server may take for any step.
 const PATIENCE: u64 = 1_500_000;
 
 /// The state of the probe's connection, on both sides.
@@ -251,7 +251,8 @@ impl World {
         }
     }
 
-    /// Lets the shard read and execute requests as far as back-pressure and the lease allow, and look at the socket.
+    /// Lets the shard read and execute requests as far as back-pressure and the lease allow. Then checks whether new
+    /// data in the socket counts as a heartbeat.
     fn serve_probe(&mut self) -> Result<(), Stop> {
         let Connection { server, shard, .. } = *self.connection();
         let now = self.servers[server].clock.instant(self.now);

@@ -206,7 +206,7 @@ pub struct Figures {
     pub sessions_lost: u64,
     /// Configurations that took effect, excluding the first.
     pub reconfigured: u64,
-    /// Starts from real files of which only the proposed configuration names the server.
+    /// Restarts of a server that only the proposed configuration lists, in runs with real files.
     pub joiners_restarted: u64,
     /// Slow disk operations that servers have reported.
     pub hangs: u64,

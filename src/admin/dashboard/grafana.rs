@@ -67,7 +67,7 @@ fn variable(label: &str, title: &str, selector: &str, has_all: bool) -> Value {
 #[derive(Default)]
 struct Grid {
     panels: Vec<Value>,
-    /// The first free line.
+    /// The y coordinate of the next line of panels.
     top: usize,
 }
 

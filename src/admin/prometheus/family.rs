@@ -28,7 +28,7 @@ pub(super) struct Series {
 
 #[derive(Debug)]
 pub(super) enum Value {
-    /// Of a counter or a gauge.
+    /// The value of a counter or a gauge.
     Number(f64),
     Summary(Summary),
     Histogram(Box<Histogram>),

@@ -11,7 +11,8 @@ use crate::ids::ServerId;
 use crate::latency::{Histogram, Stage};
 use crate::time::WallTime;
 
-/// Maximum number of learners with series of their own. Unknown servers choose their own ids.
+/// Maximum number of learners with their own series. Unknown servers choose their ids, so they could otherwise create
+/// any number of series.
 const LEARNERS_MAX: usize = 64;
 
 /// The counters of `mntr` that Apache's provider lacks, each with its name here and its help text.

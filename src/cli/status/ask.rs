@@ -68,8 +68,8 @@ struct Server {
 
 impl Server {
     fn ask(&self) -> Result<(Port, Health), String> {
-        // Every client port allows `srvr`, and the line end makes an HTTP server reject it at once. Starting with HTTP
-        // instead would put a warning into Apache's log at each call.
+        // Try `srvr` first: every client port allows it, and the newline makes an HTTP server reject it at once. Trying
+        // HTTP first would add a warning to Apache's log on every call.
         let response = self.send("srvr\r\n")?;
         if response.starts_with("HTTP/") {
             return Ok((Port::Admin, self.ask_admin_port()?));
@@ -90,9 +90,9 @@ impl Server {
         if let Some(health) = Health::from_json(&self.get("/health/ready")?) {
             return Ok(health);
         }
-        // Apache's admin server has only commands.
+        // Apache's admin server has no health endpoints, so use its commands.
         let mut health = parse_server_stats(&self.get("/commands/server_stats")?)
-            .ok_or("this HTTP server is not the admin server of a ZooKeeper")?;
+            .ok_or("this HTTP server is not a ZooKeeper admin server")?;
         let command = |name: &str| self.get(&format!("/commands/{name}")).unwrap_or_default();
         if health.role.is_some_and(|role| role != Role::Standalone) {
             health.id = command("configuration")["server_id"].as_i64().map(ServerId);

@@ -21,7 +21,7 @@ pub(super) fn table(answers: &[Answer], verdict: &Verdict) -> String {
         lines.push(cells.join("  ").trim_end().to_owned());
     }
     lines.extend([String::new(), format!("{}: {}", verdict.level.name(), verdict.reason)]);
-    // A server's text must not control the terminal.
+    // Keep a server from sending escape sequences to the terminal.
     lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
 }
 

@@ -57,7 +57,7 @@ impl Verdict {
                 format!("{voters} of {voters} voters are in the quorum")
             }
             Some(voters) => format!("the ensemble has a quorum; only {asked} of its {voters} voters were asked"),
-            None => "the ensemble has a quorum; its size is unknown, so ask the admin ports for more".to_owned(),
+            None => "the ensemble has a quorum; ask the admin ports to learn the number of voters".to_owned(),
         };
         Self { level: Level::Healthy, reason, voters }
     }

@@ -11,7 +11,7 @@ use crate::admin::command::Command;
 use crate::http::exchange::Response;
 use crate::time::Instant;
 
-/// The start of the last run, and a count that its [`Permit`] shares.
+/// When the last run started, and a reference count that shows whether its [`Permit`] still exists.
 #[derive(Default)]
 pub(super) struct RateLimit(Mutex<Option<(Instant, Arc<()>)>>);
 
@@ -44,7 +44,7 @@ impl TooSoon {
     pub(super) fn response(self, command: Command) -> Response {
         let Self { retry_after_seconds } = self;
         let error = format!(
-            "Only one {} runs at a time and per admin.rateLimiterIntervalInMS; try again in {retry_after_seconds} s",
+            "A {} is running or ran within admin.rateLimiterIntervalInMS; try again in {retry_after_seconds} s",
             command.name()
         );
         let mut response = reply::refusal(StatusCode::TOO_MANY_REQUESTS, command.name(), &error);

@@ -29,7 +29,7 @@ const LOGIN_BYTES_MAX: usize = 4096;
 /// Headers that show that the peer is a proxy.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
-/// The identities of the user, if a client with them would be served.
+/// Returns the user's identities. Fails if the client port would reject a client with these identities.
 pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
     let identities = identities(context, peer, request)?;
     if !is_sufficient(&context.options.console, &identities) {
@@ -80,7 +80,7 @@ pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> R
     Ok(ok(&json!({ "token": lock(&context.console.logins).open(address, identities, clock::now()) })))
 }
 
-/// `POST logout`. The token is the only proof that this needs.
+/// `POST logout`. It requires only the login's token.
 pub(super) fn logout(context: &Context, request: &Request) -> Reply {
     let token = request.headers().get(TOKEN).ok_or_else(|| Failure::invalid("The request has no login."))?;
     lock(&context.console.logins).close(token.as_bytes());
@@ -134,7 +134,7 @@ pub(super) fn admit(
         return Err(Failure::forbidden("CLIENT_PORT_UNREACHABLE", message));
     }
     let tls = options.client_tls.as_ref().filter(|_| peer.is_secure && ports.iter().any(|port| port.accepts_tls));
-    // The admin port has a trust store of its own. Only that of the client port can grant an identity.
+    // The admin port has its own trust store. A certificate grants an identity only if the client port also trusts it.
     let subject = peer.certificate_subject.as_ref();
     let subject = subject.filter(|_| !is_proxy && tls.is_some_and(|tls| tls.trusts(&peer.certificates)));
     if !ports.iter().any(|port| port.accepts_plaintext) {

@@ -24,7 +24,7 @@ use crate::watch::WatchCounts;
 /// How long the shards may take for a survey.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The next survey waits this many times as long as the last one took, at most [`PAUSE_MAX`].
+/// The pause after a survey is this multiple of the survey's duration, but at most [`PAUSE_MAX`].
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -99,7 +99,7 @@ fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: b
     page
 }
 
-/// Runs a survey when it is its turn, and renders the result on a worker thread.
+/// Waits for earlier surveys, runs this one, and renders the result on a worker thread.
 async fn survey(
     context: &Context,
     survey: Survey,
@@ -108,7 +108,7 @@ async fn survey(
     let turn = context.console.surveys.clone().lock_owned().await;
     let inspector = context.inspector()?;
     let (reply, answer) = tokio::sync::oneshot::channel();
-    // A separate task keeps the turn even if the client disconnects.
+    // A separate task holds the place in the queue, so that a client cannot free it early by disconnecting.
     tokio::spawn(async move {
         let begun = clock::now();
         let run = async {

@@ -37,7 +37,7 @@ pub(super) struct MemberState {
     pub(super) is_running: bool,
     /// Its own report, or only its role.
     pub(super) report: Report,
-    /// By how many transactions it is at least behind the leader.
+    /// A lower bound on its lag behind the leader, in transactions.
     pub(super) lag: Option<u64>,
     /// How the console knows the role, as a sentence.
     pub(super) source: String,

@@ -36,14 +36,16 @@ pub(super) struct Sample {
 pub(super) enum Range {
     /// One minute, with every sample.
     Live,
-    /// Five minutes, with one point for five seconds. Opening the page does not change how the charts look.
+    /// Five minutes, with one point per five seconds. That is the background sampling rate, so the resolution is the
+    /// same whether or not a page was open.
     Minutes,
     /// One hour, with one point for about ten seconds.
     Hour,
 }
 
 impl Range {
-    /// The shortest interval of a point. It is below the nominal one, because samples are never exactly on time.
+    /// The minimum time between two points. It is slightly below the nominal interval, because samples are never
+    /// exactly on time.
     const fn step(self) -> Duration {
         Duration::from_millis(match self {
             Self::Live => 500,

@@ -21,7 +21,8 @@ const AGE_MAX: Duration = Duration::from_hours(12);
 pub(super) const ATTEMPT_BURST: u32 = 10;
 pub(super) const ATTEMPT_PERIOD: Duration = Duration::from_secs(6);
 
-/// Addresses share this many limits. That bounds the memory, and the rate of an attacker who has many addresses.
+/// Addresses are hashed into this many rate limit buckets. This bounds the memory, and the total rate of an attacker
+/// with many addresses.
 const BUCKETS: usize = 64;
 
 struct Login {
@@ -36,7 +37,7 @@ struct Login {
 /// See the module documentation.
 pub(super) struct Logins {
     open: Vec<Login>,
-    /// When each bucket has recovered from all its attempts.
+    /// When each bucket allows a full burst of attempts again.
     recovered: [Instant; BUCKETS],
     /// Keeps attackers from choosing the bucket of another address.
     salt: [u8; 16],

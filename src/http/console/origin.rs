@@ -18,7 +18,7 @@ use super::reply::Failure;
 pub(super) fn check<'a>(headers: &HeaderMap, names: impl IntoIterator<Item = &'a str>) -> Result<(), Failure> {
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let authority = header(HOST.as_str()).unwrap_or_default();
-    // A proxy may rewrite `Host`. The browser's own statement is then the only reliable one.
+    // A proxy may rewrite `Host`, so prefer the browser's `Sec-Fetch-Site` header.
     let is_same_origin = match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
         (Some(site), _) => site == "same-origin",
         (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(authority)),

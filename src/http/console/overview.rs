@@ -110,7 +110,7 @@ async fn members(
         }
     };
     let _ = timeout(PROBE_WAIT, all_ended).await;
-    // Read the own zxid last. Otherwise this server would seem to lag behind the leader.
+    // Read this server's zxid last. Otherwise it would seem to lag behind the leader.
     let (probed, own) = (peers.results(), own_report(context, sample)?);
     Ok(Evidence { own: &own, probed: &probed, ..evidence }.members())
 }
@@ -146,7 +146,7 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     })
 }
 
-/// The problems that the health checks know, and that the role does not show.
+/// The problems found by the health checks that are not already evident from the role.
 fn warnings(health: Health) -> Vec<String> {
     use State::{DiskHanging, LeaderRefused, LeaseExpired, Stuck, Unresponsive};
     let is_abnormal = matches!(health.state, DiskHanging | LeaderRefused | LeaseExpired | Stuck | Unresponsive);

@@ -1,7 +1,8 @@
 //! The page, and the headers that confine it.
 //!
-//! The content security policy allows exactly the page's own script and style, by their hashes. With Trusted Types and
-//! no policy, the browser refuses `innerHTML` and its kin, so znode data cannot become markup even by mistake.
+//! The content security policy allows only the page's own script and style, by their hashes. It also requires Trusted
+//! Types but allows no Trusted Types policy. The browser therefore rejects `innerHTML` and similar APIs, so znode data
+//! cannot become markup even by mistake.
 
 use std::sync::LazyLock;
 

@@ -23,7 +23,8 @@ const PROBE_PERIOD: Duration = Duration::from_millis(1800);
 /// An older result is ignored.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// How long an open election port counts as open. A member logs each connection to it that carries no vote.
+/// How long to wait before testing an open election port again. The member logs each test as a connection without a
+/// vote.
 const KNOCK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The ports of this server. Other members probably use the same ones.
@@ -50,7 +51,7 @@ impl Target {
         let guess = |port: Option<u16>| Some(HostPort { host: host?.host.clone(), port: port? });
         let listed = member.client.as_ref().zip(election.as_ref()).and_then(|(client, peer)| match client {
             _ if client.is_wildcard() => Some(HostPort { host: peer.host.clone(), port: client.port }),
-            // From here, another host's loopback address leads to this machine.
+            // The member listens on its loopback address. Connecting to that address would reach this machine instead.
             _ if client.is_loopback() && !peer.is_loopback() => None,
             _ => Some(client.clone()),
         });
@@ -78,7 +79,7 @@ pub(super) enum Finding {
     Missed(Miss, HostPort),
     /// Its election port accepted a connection at this time.
     Listens(Instant),
-    /// Nothing.
+    /// The probe found no evidence.
     Nothing,
 }
 

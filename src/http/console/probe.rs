@@ -70,8 +70,8 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
-/// A lookup gets its own thread. On the runtime's few workers, a dead name server would block the health checks. There
-/// is no timeout, so that a member's next probe cannot add a thread before this one has ended.
+/// Each lookup runs on its own thread. If it used one of the runtime's few workers, a dead name server would block the
+/// health checks. There is no timeout, so each member has at most one lookup thread at a time.
 async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);

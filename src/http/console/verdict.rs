@@ -1,4 +1,4 @@
-//! Says in one sentence how the ensemble is, and what to do about each problem.
+//! Summarizes the ensemble's health in one sentence, and gives advice for each problem.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::report::{Role, Space};
 use crate::ids::ServerId;
 use crate::quorum::{Membership, Quorums};
 
-/// A member that is further behind the leader is a problem. A busy ensemble has thousands of proposals in flight.
+/// A lag of more transactions than this is reported as a problem. A busy ensemble has thousands of proposals in flight.
 const LAG_MAX: u64 = 50_000;
 
 /// How urgent the state is.

@@ -19,7 +19,7 @@ const REPEATED_BYTES_MAX: usize = 512;
 /// Ends a list that omits names.
 const OMITTED: &str = "...";
 
-/// The last audited connection of each slot. The slots bound its size, so it needs no cleanup.
+/// The last audited connection in each connection slot. The number of slots bounds the map, so it needs no cleanup.
 #[derive(Default)]
 pub(super) struct Clients(HashMap<(u8, u32), Known>);
 
@@ -39,7 +39,8 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// For a request that may have no line. It must not use up the only appearance of a name.
+    /// The sender of a request that may produce no line. It does not mark new names as logged, or they might never
+    /// appear in the log.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }
@@ -86,7 +87,7 @@ fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client>
 
 fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
     let name = match &*id.scheme {
-        // This identity accompanies the one that the super user has proved.
+        // The super user also has the identity that it authenticated with, and that one is listed.
         "super" => return None,
         // The rest is the hash of the password.
         "digest" => id.id.split(':').next()?,

@@ -74,7 +74,8 @@ impl Format {
         out.push_str(if self == Self::Json { "}\n" } else { "\n" });
     }
 
-    /// Text keeps quotes and backslashes as they are, so that ordinary values look the same as in Apache's log.
+    /// The text format does not escape quotes and backslashes, so that ordinary values look the same as in Apache's
+    /// log.
     fn append_escaped(self, value: &str, out: &mut String) {
         if value.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
             return out.push_str(value);

@@ -1,8 +1,8 @@
 //! The requests that wait for their responses, by connection.
 //!
 //! The replica answers a connection's requests in order, but it may leave some unanswered. That happens when the server
-//! loses its role, or when the session moves to another connection. Such a request may still be applied, so it is
-//! *abandoned*: it gets its lines without a result.
+//! loses its role, or when the session moves to another connection. Such a request is *abandoned*. It may still be
+//! applied, so it is logged with `result=invoked`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -27,7 +27,8 @@ pub(super) const BYTES_MAX: usize = 128 << 20;
 pub(super) struct Request {
     pub(super) xid: Xid,
     pub(super) op: OpCode,
-    /// `None` for a request such as `sync`, which is here only to claim its response.
+    /// `None` for an unaudited request such as `sync`. It is tracked so that its response is not matched to another
+    /// request.
     pub(super) audited: Option<Audited>,
 }
 

@@ -42,7 +42,7 @@ pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
 fn part_of_multi(part: MultiOp<'_>) -> Option<Operation> {
     match part {
         MultiOp::Create(_, request) => {
-            // Apache omits these types in a multi.
+            // In a multi, Apache logs no `znode_type` for sequential and TTL znodes.
             let mode = request.mode().filter(|mode| !mode.is_sequential() && mode.ttl_ms().is_none());
             Some(Operation::Create { path: Some(request.path.into()), mode })
         }

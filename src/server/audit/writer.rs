@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How long a shutdown waits for the unwritten records.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
-/// The size of a write, unless one line is longer. A pipe does not mix such a write with other output.
+/// The maximum size of a write, unless a single line is longer. Writes of this size to a pipe are atomic.
 const CHUNK_BYTES: usize = libc::PIPE_BUF;
 
 /// Options of the audit log.
@@ -175,7 +175,7 @@ impl Writer {
             }
         }
         if has_failed {
-            tracing::info!(target: "server", "writing the audit log again");
+            tracing::info!(target: "server", "resumed writing the audit log");
         }
         self.chunk.drain(..len);
         self.queue.count_written(std::mem::take(&mut self.records));

@@ -1,4 +1,4 @@
-//! The queries that only the web console makes, and its way to write.
+//! The queries that only the web console makes, and the connections through which it writes.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

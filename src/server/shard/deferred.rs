@@ -1,9 +1,9 @@
 //! Connection output that refers to shared watch events instead of holding copies of them.
 //!
 //! One batch can cause millions of events: its changes times their watchers. So a large fan-out encodes each event
-//! once, into a [`Block`] that the watchers share. A watcher only notes which of them it gets. When its socket is
-//! ready, it checks their ACLs and copies them, a slice at a time. The order on a connection is fixed when the events
-//! are noted, so responses never overtake events.
+//! once, into a [`Block`] that the watchers share. Each watcher records only which events it gets. When its socket is
+//! ready, it checks their ACLs and copies them, a slice at a time. Recording the events fixes their place in the
+//! connection's output, so responses never overtake events.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -20,10 +20,10 @@ use crate::wire::watch_event::put_event_frame;
 use super::LENGTH_FIELD_LEN;
 use super::load::Load;
 
-/// Roughly the most that a connection copies or skips between two yields.
+/// The approximate number of bytes that a connection may copy or skip between two yields.
 const SLICE_BYTES: usize = 16 << 10;
 
-/// Roughly the most identities that a connection looks up in ACLs between two yields.
+/// The approximate number of identities that a connection may look up in ACLs between two yields.
 const SLICE_LOOKUPS: usize = 64;
 
 /// The events of one burst. The block counts towards the shard's [`Load`] once, until the last watcher has copied it.
@@ -53,7 +53,8 @@ impl Block {
             events.push((start..frames.len(), acl));
         }
         frames.shrink_to_fit();
-        // The ACLs belong to the tree. Counting them in each block would let one long ACL close all its watchers.
+        // Do not count the ACLs: they belong to the tree. If each block counted them, one long ACL could exceed the
+        // memory limit and disconnect all watchers of its znode.
         let bytes = frames.len() + size_of_val(events.as_slice());
         load.book(0, bytes);
         Rc::new(Self { frames, events, acls, bytes, load })
@@ -98,7 +99,7 @@ struct Slice<'a> {
 impl Slice<'_> {
     /// Appends the `events` that the client may see to `ready`. Returns those that are left for the next slice.
     fn copy(&mut self, block: &Block, mut events: Events, ready: &mut Vec<u8>) -> Events {
-        // Bit sets of positions in the block's ACLs, which are no more than its events.
+        // Bit sets of indexes into `block.acls`. They fit into `Events`, because a block has at most one ACL per event.
         let (mut checked, mut allowed): (Events, Events) = (0, 0);
         for at in positions(events) {
             let (range, acl) = &block.events[at];

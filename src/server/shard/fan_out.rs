@@ -1,8 +1,8 @@
 //! Passes watch events to their watchers.
 //!
-//! While a turn has little to do, each change finds its watchers and copies its event to them. But a batch can have
-//! millions of such pairs. So beyond a budget, the rest of the batch fires in [bursts](Burst), whose events are
-//! [shared](super::deferred). A watcher then costs one step per burst, and does the rest in its own task.
+//! Normally each change looks up its watchers and copies its event to each of them. But one batch can produce millions
+//! of copies. So once a turn exceeds its budget, the rest of the batch fires in [bursts](Burst), whose events are
+//! [shared](super::deferred). Each watcher then costs one step per burst, and copies its events later in its own task.
 
 use crate::admin::figures::{Counter, Measure};
 use crate::pipeline::{self, Hearers};
@@ -100,7 +100,8 @@ impl State {
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }
-        // A watcher that shares none of its events gets copies, so that it does not keep those of others in memory.
+        // If no other watcher gets any of a watcher's events, copy them. A reference would keep the whole block in
+        // memory.
         let shared = fired.shared();
         for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
             positions(events).for_each(|at| self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers));

@@ -25,7 +25,7 @@ use super::gathering::{Gathering, ShardPart, mode};
 use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
-/// How many copies of a listing exist while it is formatted. Together they get as much memory as unsent responses.
+/// How many copies of a listing exist while it is formatted. Their total size has the same limit as unsent responses.
 const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.

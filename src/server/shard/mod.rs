@@ -357,7 +357,8 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // `newest` can also decrease. No shard then shows `goal` any longer, so wait for the lower zxid.
+            // `newest` can also decrease. Then no shard serves the version `goal` any longer, so wait for the lower
+            // zxid.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }

@@ -63,7 +63,8 @@ impl Shard {
         });
     }
 
-    /// Calls `step` with 0, 1, 2 and so on until it returns `None`. It returns the work that it has done.
+    /// Calls `step` with 0, 1, 2 and so on, and yields between slices. `step` returns the amount of work that it has
+    /// done, or `None` at the end.
     async fn in_slices(&self, mut step: impl FnMut(&mut State, u32) -> Option<usize>) {
         let mut work = 0;
         for index in 0..u32::MAX {

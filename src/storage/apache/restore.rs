@@ -73,12 +73,12 @@ impl State {
             read_snapshot(&mut file, NAME, (Zxid::ZERO, Zxid::ZERO), options, Limits::default(), &mut |_| {})?;
         let unusable = |what: String| StorageError::Foreign { file: NAME.to_owned(), offset: 0, what };
         if zxid.epoch().0 > EPOCH_MAX {
-            return Err(unusable(format!("its zxid {zxid} leaves too few epochs")));
+            return Err(unusable(format!("the epoch of its zxid {zxid} is too high")));
         }
         if tree.view().znode("/zookeeper").is_none() {
             return Err(unusable("it has no znode /zookeeper".to_owned()));
         }
-        // The zxid is at the end of the file. A failed transaction sets it and changes nothing else.
+        // Set the tree's zxid, which the file stores at its end. Applying a failed transaction changes nothing else.
         let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::ERROR };
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
         // The file may list the members of another ensemble. A member writes its own configuration when it starts.

@@ -52,7 +52,7 @@ async function poll() {
   }
 }
 
-/** The positions in a series of a point. Latencies are in microseconds. */
+/** The indexes of the values that a point has for each series. Latencies are in microseconds. */
 const [COUNT, P50, P99, P999, MAX] = [0, 1, 2, 3, 4];
 
 const rateOf = (point, series) => ((series?.[COUNT] ?? 0) * 1000) / point.ms;

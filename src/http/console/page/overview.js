@@ -22,7 +22,7 @@ function memberCard(member) {
   const { report } = member;
   const [role, level] = ROLES[report.role];
   const { disk } = report;
-  // Without an epoch of its own, a report has that of its last transaction.
+  // If the report has no epoch, use the epoch of its last transaction.
   const epoch = model.state.server.isStandalone ? null : report.epoch ?? (report.zxid && Number(BigInt(report.zxid) >> 32n));
   const lag = member.lag == null ? null : member.lag ? plural(member.lag, "write") : "none";
   // Versions matter only during a migration or an upgrade.
