@@ -215,7 +215,7 @@ impl DynamicFiles {
         {
             tracing::warn!(
                 target: "ensemble",
-                %error, "cannot copy the ensemble's configuration to dataDir; zoo.cfg is a symlink, so replacing its target would lose the configuration"
+                %error, "cannot copy the ensemble's configuration to dataDir; it will be lost if the target of the zoo.cfg symlink is replaced"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

@@ -137,7 +137,7 @@ pub struct Options {
     pub x509: bool,
     /// `X509AuthenticationProvider.superUser`: the certificate subject that bypasses all ACLs.
     pub x509_super_user: Option<String>,
-    /// Whether clients may name the ensemble that they want.
+    /// The `ensemble` scheme, with which a client checks that it has connected to the right ensemble.
     pub ensemble: EnsembleScheme,
 }
 

@@ -47,7 +47,8 @@ impl Places<'_> {
     }
 }
 
-/// The disk of a block device: the device itself, the parent of a partition, or the only underlying device.
+/// Finds the disk that has the hardware queues for a block device. Goes from a partition to its disk, and from a
+/// virtual device to its underlying device. `None` if there are several underlying devices.
 fn with_queues(mut device: PathBuf) -> Option<PathBuf> {
     for _ in 0..DEPTH_MAX {
         if device.join("mq").is_dir() {

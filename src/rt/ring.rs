@@ -254,8 +254,8 @@ impl Ring {
             match result {
                 Ok(None) => return Ok(()),
                 Ok(Some(at)) => return Err(OpenError::Rotten { folder: of.path.clone(), at }),
-                // A full disk must not keep the server from serving reads. Test O_DIRECT on the existing lock file
-                // instead.
+                // A full disk must not keep the server from serving reads. There is no space for the probe file, so
+                // test O_DIRECT by opening the existing lock file.
                 Err(DiskError::Full { .. }) => {
                     of.direct = of.direct && of.open_options().open(of.join(LOCK_FILE)).is_ok();
                     return Ok(());

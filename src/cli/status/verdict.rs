@@ -36,7 +36,7 @@ impl Verdict {
         let all = || answers.iter().filter_map(Answer::health);
         let working = || all().filter(|health| works(health));
         let leader = working().find(|health| health.role == Some(Role::Leader));
-        // A server outside the quorum may have an old configuration.
+        // Prefer the leader's number of voters, because a server outside the quorum may have an old configuration.
         let voters = leader.into_iter().chain(working()).chain(all()).find_map(|health| health.voters);
         // A member works only while its leader has a quorum, so one working member proves that there is one.
         if working().next().is_none() {

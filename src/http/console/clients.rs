@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A command that gathers nothing, and so only returns the tree.
 pub(super) const TREE_ONLY: Word = Word::Gtmk;
 
-/// A session, a connection without a session, or both.
+/// A session with its connection. Either one may be missing.
 struct Row {
     session: SessionId,
     /// `None` for a session that is not connected to this server.

@@ -138,8 +138,9 @@ pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
             target: "ensemble",
             activated = format_args!("{:x}", activated.version),
             present = format_args!("{:x}", present.version),
-            "ignoring a configuration from the leader that is older than this server's; data was wiped or restored without \
-             the configuration files: on all servers, remove the version from dynamicConfigFile and from the name of that file"
+            "the leader's configuration is older than this server's, ignoring it; the data was wiped or restored, but \
+             the configuration files were kept; to fix this on each server, remove the version suffix from the name \
+             of the dynamic file and from dynamicConfigFile"
         );
     }
 }

@@ -79,7 +79,7 @@ pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDo
         target: "ensemble",
         leader = zab.leader().0, znodes = loss.znodes, last_zxid = %cx.core.log_end(),
         folder = names(&cx.options.data_folders), missing_at_leader = loss.path,
-        "refused to follow the leader: its state does not contain this member's data, which would be lost"
+        "refused to follow the leader: this member would lose data that the leader lacks"
     );
     tracing::error!(
         target: "ensemble",

@@ -76,7 +76,7 @@ pub(super) fn is_taken(
         tracing::warn!(
             target: "ensemble",
             server = server.0, peer = ?links.peer(link), %present,
-            "a server with the id of a connected member has connected from another address, closing its connection"
+            "a server with the id of a connected member has connected from another address, closing the new connection"
         );
     }
     is_taken
