@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{HeaderMap, StatusCode};
 use rustls::pki_types::CertificateDer;
 
 use crate::server::inspector::Unavailable;
@@ -78,14 +78,31 @@ pub(super) fn parameter<'a>(request: &'a Request, name: &str) -> Option<Cow<'a, 
 
 /// Reads a request body of at most `bytes_max` bytes. The error is the response for the client.
 pub(super) async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Response> {
-    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
+    match tokio::time::timeout(BODY_TIMEOUT, copy_frames(Limited::new(body, bytes_max))).await {
+        Ok(Ok(body)) => Ok(body),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
             Err(error_text(StatusCode::PAYLOAD_TOO_LARGE, format_args!("the request body exceeds {bytes_max} bytes")))
         }
         Ok(Err(_)) => Err(error_text(StatusCode::BAD_REQUEST, "the request body is incomplete")),
         Err(_) => Err(error_text(StatusCode::REQUEST_TIMEOUT, "the request body did not arrive in time")),
     }
+}
+
+/// Unlike [`BodyExt::collect`], this drops each frame at once. A frame of one byte keeps a whole read buffer alive, so
+/// a body that arrives byte by byte would take thousands of times its size.
+async fn copy_frames<B: hyper::body::Body<Data = Bytes> + Unpin>(mut body: B) -> Result<Bytes, B::Error> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+    }
+    Ok(bytes.into())
+}
+
+/// Whether the headers show that the peer is a proxy. Its address and certificate then say nothing about its users.
+pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
+    let is_from_proxy =
+        |name: &str| matches!(name, "forwarded" | "x-real-ip" | "via") || name.starts_with("x-forwarded-");
+    headers.keys().map(HeaderName::as_str).any(is_from_proxy)
 }
 
 /// A response without a body.
@@ -125,5 +142,24 @@ impl<B> WithHeader for hyper::Response<B> {
     fn with_header(mut self, name: HeaderName, value: &'static str) -> Self {
         self.headers_mut().insert(name, HeaderValue::from_static(value));
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::{future, stream};
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
+
+    use super::*;
+
+    #[test]
+    fn a_body_in_many_frames_keeps_no_read_buffer_alive() {
+        let buffer = Bytes::from(b"abcd".to_vec());
+        let frames = (0..buffer.len()).map(|at| {
+            assert!(buffer.is_unique(), "an earlier frame is still held");
+            Ok::<_, io::Error>(Frame::data(buffer.slice(at..=at)))
+        });
+        assert_eq!(future::block_on(copy_frames(StreamBody::new(stream::iter(frames)))).unwrap(), "abcd");
     }
 }

@@ -102,6 +102,11 @@ def authorization():
         assert status("digest bob:pw", [(ALL, "digest", bob), (ALL, "ip", "10.0.0.0/8")]) == 200
         assert (status("digest bob:wrong"), status("ip"), status("ip 10.0.0.1")) == (403, 403, 403)
         assert status("ip", [(ALL, "ip", "127.0.0.0/8")]) == 200
+        # Neither a page that uses DNS rebinding nor the user of a proxy can borrow this address.
+        for extra in {"Host": "evil.test"}, {"X-Forwarded-For": "10.0.0.1"}, {"X-Forwarded-Proto": "https"}:
+            for name, method in ("snapshot", "GET"), ("restore", "POST"):
+                assert command(server, name, method, headers={"Authorization": "ip", **extra}).status == 401, (name, extra)
+            assert command(server, "restore", headers={**SUPER, **extra}).status == 405, "a password still works"
         assert command(server, "restore", headers=SUPER).status == 405
 
 

@@ -6,8 +6,9 @@ use hyper::header::{AUTHORIZATION, HOST, ORIGIN, REFERER};
 use super::reply::{self, Refusal, check_serving};
 use crate::admin::Word;
 use crate::admin::command::Command;
+use crate::http::console::has_known_host;
 use crate::http::context::Context;
-use crate::http::exchange::Peer;
+use crate::http::exchange::{Peer, is_proxied};
 use crate::pipeline::{acl, auth};
 use crate::server::Observation;
 use crate::wire::acl::Id;
@@ -33,7 +34,7 @@ pub(super) async fn authorize(
     headers: &HeaderMap,
 ) -> reply::Result<()> {
     let options = context.options.commands.auth.clone();
-    let identities = identities(headers, peer, &options);
+    let identities = identities(context, headers, peer);
     let check = move |observation: Observation| {
         check_serving(command, &observation)?;
         let (identities, tree) = (identities?, &observation.version);
@@ -49,12 +50,16 @@ pub(super) async fn authorize(
 }
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.
-fn identities(headers: &HeaderMap, peer: &Peer, options: &auth::Options) -> reply::Result<Vec<Id<'static>>> {
+///
+/// `ip` and `x509` need no secret, so they must not serve the users of a proxy, or a page that uses DNS rebinding.
+fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
     let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoCredentials)?;
     let words: Vec<_> = header.as_bytes().split(|&byte| byte == b' ').collect();
-    let address = peer.address.ip();
+    let (address, options) = (peer.address.ip(), &context.options.commands.auth);
     let identities = match words[..] {
         [b"digest", credentials] => auth::authenticate("digest", credentials, address, options).ok(),
+        [b"ip" | b"x509", ..] if is_proxied(headers) => return Err(Refusal::Proxied),
+        [b"ip", ..] if !has_known_host(context, headers) => return Err(Refusal::UnknownHost),
         [b"ip"] | [b"ip", _] => Some(vec![auth::ip_identity(address)]),
         [b"x509"] | [b"x509", _] => peer.certificate_subject.as_ref().map(|name| auth::x509_identities(name, options)),
         _ => None,

@@ -19,6 +19,10 @@ pub(super) enum Refusal {
     TooLarge,
     NoCredentials,
     NotAuthenticated,
+    /// The address or certificate is that of a proxy.
+    Proxied,
+    /// The address may be that of a browser that an attacker controls by DNS rebinding.
+    UnknownHost,
     NotAuthorized,
 }
 
@@ -31,6 +35,15 @@ impl Refusal {
             Self::TooLarge => (StatusCode::SERVICE_UNAVAILABLE, "The response would not fit in memory"),
             Self::NoCredentials => (StatusCode::UNAUTHORIZED, "Auth info is missing for the command"),
             Self::NotAuthenticated => (StatusCode::UNAUTHORIZED, "Not authenticated"),
+            Self::Proxied => (
+                StatusCode::UNAUTHORIZED,
+                "Not authenticated: the schemes ip and x509 do not work through a proxy. Use digest",
+            ),
+            Self::UnknownHost => (
+                StatusCode::UNAUTHORIZED,
+                "Not authenticated: to prevent DNS rebinding, the scheme ip works only under known host names. Use the \
+                 server's IP address, or add the name to admin.console.hosts",
+            ),
             Self::NotAuthorized => (
                 StatusCode::FORBIDDEN,
                 "Not authorized: log in as the super user (DigestAuthenticationProvider.superDigest), or give this \

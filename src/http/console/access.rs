@@ -14,7 +14,7 @@ use super::origin;
 use super::reply::{Failure, Reply, ok, read_form};
 use super::state::lock;
 use crate::http::context::Context;
-use crate::http::exchange::{Peer, Request};
+use crate::http::exchange::{Peer, Request, is_proxied};
 use crate::pipeline::auth;
 use crate::rt::clock;
 use crate::server::inspector::ClientPort;
@@ -25,9 +25,6 @@ const TOKEN: &str = "x-zoo-login";
 
 /// Maximum size of a login request, which also bounds the memory of a login.
 const LOGIN_BYTES_MAX: usize = 4096;
-
-/// Headers that show that the peer is a proxy.
-const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
 /// The identities of the user, if a client with them would be served.
 pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
@@ -108,13 +105,10 @@ fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> R
     if !options.policy.may_browse {
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
-    let sample = lock(&context.console.history).latest()?;
-    let members = sample.reading.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
-    let addresses = members.flat_map(|member| member.addresses.iter().map(|own| &own.quorum).chain(&member.client));
-    let names = addresses.map(|address| &address.host).chain(&sample.reading.about.told.environment.host_name);
-    origin::check(request.headers(), names.chain(&options.policy.hosts).map(String::as_str))?;
-    let is_proxy = PROXY_HEADERS.iter().any(|name| request.headers().contains_key(*name));
-    admit(options, &context.inspector()?.client_ports(), peer, is_proxy)
+    // Without a sample, the server's names are unknown. The user must see that reason, not `UNKNOWN_HOST`.
+    lock(&context.console.history).latest()?;
+    origin::check(context, request.headers())?;
+    admit(options, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))
 }
 
 /// Applies the rules of the client ports. A proxy's address and certificate say nothing about its users.

@@ -46,6 +46,7 @@ use super::context::Context;
 use super::exchange::{Peer, Request, Response, method_not_allowed};
 
 pub use self::options::{Endpoint, Options, Policy};
+pub(super) use self::origin::has_known_host;
 pub(super) use self::sampler::keep_sampling;
 pub(super) use self::state::Console;
 

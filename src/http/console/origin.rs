@@ -13,9 +13,11 @@ use hyper::HeaderMap;
 use hyper::header::{HOST, ORIGIN};
 
 use super::reply::Failure;
+use super::state::lock;
+use crate::http::context::Context;
 
-/// Checks the headers of a request. `names` are the host names of this server; `*` in one matches any prefix.
-pub(super) fn check<'a>(headers: &HeaderMap, names: impl IntoIterator<Item = &'a str>) -> Result<(), Failure> {
+/// Checks the headers of a request.
+pub(super) fn check(context: &Context, headers: &HeaderMap) -> Result<(), Failure> {
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let authority = header(HOST.as_str()).unwrap_or_default();
     // A proxy may rewrite `Host`. The browser's own statement is then the only reliable one.
@@ -27,17 +29,29 @@ pub(super) fn check<'a>(headers: &HeaderMap, names: impl IntoIterator<Item = &'a
     if !is_same_origin || !headers.contains_key("x-zoo-console") {
         return Err(Failure::forbidden("CROSS_SITE", "Only the console's own page may send this request."));
     }
-    let host = host_of(authority);
-    let matches = |name: &str| match name.strip_prefix('*') {
-        Some(suffix) => host.ends_with(suffix),
-        None => host.eq_ignore_ascii_case(name),
-    };
-    if host == "localhost" || host.parse::<IpAddr>().is_ok() || names.into_iter().any(matches) {
+    if has_known_host(context, headers) {
         return Ok(());
     }
     let message = "This server does not know the host name in your browser's address bar. To prevent DNS rebinding, it \
                    shows znodes only under known names. Use its IP address, or add the name to admin.console.hosts.";
     Err(Failure::forbidden("UNKNOWN_HOST", message))
+}
+
+/// Whether the `Host` header is an IP address or a name of this server. `*` in a name matches any prefix.
+pub(in crate::http) fn has_known_host(context: &Context, headers: &HeaderMap) -> bool {
+    let host = host_of(headers.get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default());
+    let matches = |name: &String| match name.strip_prefix('*') {
+        Some(suffix) => host.ends_with(suffix),
+        None => host.eq_ignore_ascii_case(name),
+    };
+    if host == "localhost" || host.parse::<IpAddr>().is_ok() || context.options.console.policy.hosts.iter().any(matches)
+    {
+        return true;
+    }
+    let Ok(sample) = lock(&context.console.history).latest() else { return false };
+    let members = sample.reading.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
+    let addresses = members.flat_map(|member| member.addresses.iter().map(|own| &own.quorum).chain(&member.client));
+    addresses.map(|address| &address.host).chain(&sample.reading.about.told.environment.host_name).any(matches)
 }
 
 /// The host of `host:port` or `[address]:port`, in lower case.
