@@ -14,12 +14,15 @@ const AFTER_HELP: &str = "\
 Examples:
   zoo-server                                one server on 127.0.0.1:2181, data in ./data
   zoo-server run /etc/zookeeper/zoo.cfg     replace an Apache ZooKeeper server
-  zoo-server run 2181 /var/lib/zoo          client port and data folder, as ZooKeeperServerMain takes them
+  zoo-server run 2181 /var/lib/zoo          client port and data folder, without a zoo.cfg
   zoo-server run -D clientPort=0 --check    print the effective configuration and exit
   zoo-server shell -server localhost:2181 ls /
   zoo-server status zk1,zk2,zk3             roles and health of an ensemble
   zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
   zoo-server log verify data                check the transaction log for damage and gaps
+
+A running server has a web console at http://HOST:8080/ (admin.serverPort). The same port serves
+/commands, /metrics, /health/live and /health/ready.
 
 Exit codes:
   0  success, or clean shutdown
@@ -107,7 +110,7 @@ const STATUS_AFTER_HELP: &str = "\
 Examples:
   zoo-server status                                the server on this machine
   zoo-server status zk1:2181,zk2:2181,zk3:2181     a connect string
-  zoo-server status zk1:8080,zk2:8080,zk3:8080     admin ports, which also tell why a server does not serve
+  zoo-server status zk1:8080,zk2:8080,zk3:8080     admin ports, which report more details
   zoo-server status --json zk1,zk2,zk3 | jq -r .verdict
 
 Exit codes:
@@ -249,7 +252,7 @@ pub(super) struct RunArgs {
 }
 
 const RUN_AFTER_HELP: &str = "\
-Keys specific to this server, for zoo.cfg or -D:
+Some keys specific to this server, for zoo.cfg or -D (the configuration guide lists all):
   zoo.shards        number of shards (one for each remaining core)
   zoo.shard.cores   their cores, as 2-7,9
   zoo.replica.core  core of the replica (the first; with 2 cores the second)

@@ -31,7 +31,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
             let commands = &context.options.command_path;
             error_text(
                 StatusCode::NOT_FOUND,
-                format_args!("not found; the console is at / and the commands at {commands}"),
+                format_args!("not found; try / (the console), {commands}, /metrics, /health/live or /health/ready"),
             )
         }
     }

@@ -271,6 +271,7 @@ def status_without_a_server():
     for arguments in (["host:port"], ["--timeout", "0"], ["--cacert", "/no/such.pem", "host"]):
         done = zoo_server("status", *arguments)
         assert (done.returncode, done.stdout) == (2, "") and done.stderr, done
+    assert "expected HOST:PORT" in zoo_server("status", "http://host:8080").stderr
 
 
 def status_of_the_local_server():

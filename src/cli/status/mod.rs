@@ -41,6 +41,9 @@ fn collect(args: &StatusArgs) -> Result<Vec<Answer>, String> {
     let lists = if args.servers.is_empty() { &[LOCAL_PORTS.to_owned()][..] } else { &args.servers };
     let mut hosts = Vec::new();
     for list in lists {
+        if list.contains("://") {
+            return Err(format!("{list}: expected HOST:PORT, not a URL; use --tls for HTTPS"));
+        }
         for host in ConnectString::parse(list).map_err(|error| error.kind().to_string())?.hosts {
             if !hosts.contains(&host) {
                 hosts.push(host);

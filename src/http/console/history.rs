@@ -159,10 +159,10 @@ fn role_text(reading: &Reading) -> String {
     let (leader, epoch) = (report.leader.map_or(0, |leader| leader.0), report.epoch.0);
     match reading.standing {
         Standing::Leading => format!("Became the leader of epoch {epoch}"),
-        Standing::Following => format!("Began to follow server {leader} in epoch {epoch}"),
-        Standing::Observing => format!("Began to observe server {leader} in epoch {epoch}"),
-        Standing::ReadOnly => "Began to serve only reads, without a leader".to_owned(),
-        Standing::Looking | Standing::Standalone => "Began to look for a leader".to_owned(),
+        Standing::Following => format!("Started following server {leader} in epoch {epoch}"),
+        Standing::Observing => format!("Started observing server {leader} in epoch {epoch}"),
+        Standing::ReadOnly => "Entered read-only mode, without a leader".to_owned(),
+        Standing::Looking | Standing::Standalone => "Started looking for a leader".to_owned(),
     }
 }
 

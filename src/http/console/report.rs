@@ -168,10 +168,9 @@ impl Report {
         }
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
         let zxid = field("Zxid").and_then(parse_hex).map(Zxid);
-        let version = field("Zookeeper version").and_then(|version| version.split([',', '-']).next());
         Some(Self {
             role: Role::parse(field("Mode")?)?,
-            version: version.map(|version| short(&format!("ZooKeeper {version}"))),
+            version: field("Zookeeper version").map(product),
             zxid,
             // The count includes the connection that sent the command.
             connections: field("Connections").and_then(|count| count.parse::<u64>().ok()?.checked_sub(1)),
@@ -184,6 +183,15 @@ impl Report {
 /// Parses a zxid or session id such as `0x1f`.
 pub(super) fn parse_hex(text: &str) -> Option<i64> {
     u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(u64::cast_signed)
+}
+
+/// The product and its version, from the version line of `srvr`. This server's line also starts with a ZooKeeper version.
+fn product(line: &str) -> String {
+    let full = line.split_once(',').map_or(line, |(full, _)| full);
+    short(&match full.split_once("-zoo-server-") {
+        Some((_, own)) => format!("zoo-server {own}"),
+        None => format!("ZooKeeper {}", full.split_once('-').map_or(full, |(release, _)| release)),
+    })
 }
 
 fn short(text: &str) -> String {

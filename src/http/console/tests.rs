@@ -156,6 +156,15 @@ fn a_member_is_down_only_with_proof() {
 }
 
 #[test]
+fn srvr_tells_this_server_from_apache() {
+    use crate::admin::version::{VERSION, full_version};
+
+    let version = |line: &str| Report::from_srvr(&format!("Zookeeper version: {line}\nMode: leader\n"))?.version;
+    assert_eq!(version(&full_version()), Some(format!("zoo-server {VERSION}")));
+    assert_eq!(version("3.8.0-5a02a05, built on 2022-02-25 08:49 UTC").as_deref(), Some("ZooKeeper 3.8.0"));
+}
+
+#[test]
 fn probes_use_listed_addresses_and_guess_only_on_separate_hosts() {
     let text = "server.1=a:1:2;0.0.0.0:2191\nserver.2=b:1:2;127.0.0.1:2192\nserver.3=c:1:2\nserver.4=c:3:4";
     let all = Membership::parse_text(text).unwrap();

@@ -60,7 +60,7 @@ function keyFigures() {
   return [
     figure("Requests per second", compact(rate) ?? "–", `${count(server.outstanding)} in progress`, "requests"),
     figure("Connections", count(server.connections), "to this server", "sessions"),
-    figure("Sessions", count(server.sessions), plural(server.ephemerals, "ephemeral"), "sessions"),
+    figure("Sessions", count(server.sessions), `${server.isStandalone ? "" : "ensemble-wide, "}${plural(server.ephemerals, "ephemeral")}`, "sessions"),
     figure("Watches", count(server.watches), "on this server", "watches"),
     figure("Znodes", count(server.znodes), `${size(server.dataBytes)} of data`, "tree"),
   ];
@@ -88,7 +88,7 @@ function overviewView() {
   function update() {
     patch(members, model.state.members.map(memberCard));
     patch(note, model.state.members.some((member) => member.lag != null) &&
-      "The servers report at different moments, so their zxids differ under load. The lag allows for that.");
+      "The servers report at different moments, so their zxids differ under load. That difference does not count as lag.");
     patch(figures, keyFigures());
     patch(range, rangeChoice(update));
     patch(events, eventList());
