@@ -49,6 +49,7 @@ pub mod migrating {}
 
 #[doc = "[compatibility guide]: crate::guide::compatibility"]
 #[doc = "[configuration guide]: crate::guide::configuration"]
+#[doc = "[operating guide]: crate::guide::operating"]
 #[doc = ""]
 #[doc = include_str!("monitoring.md")]
 pub mod monitoring {}
