@@ -205,7 +205,8 @@ fn warn_of_exposed_ports(config: &Config) {
         tracing::warn!(
             target: "server",
             ?ports,
-            "servers do not authenticate each other: only a firewall protects the quorum and election ports, and with them all data"
+            "the quorum and election ports have no authentication. Anyone who reaches them can read and change all \
+             data, so protect them with a firewall"
         );
     }
 }

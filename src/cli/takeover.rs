@@ -56,8 +56,8 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
             note_use(config);
             tracing::warn!(
                 target: "import",
-                "an Apache server has changed {APACHE_FOLDER}, but {FOLDER} is newer: this server joins without a vote until it has the \
-                 leader's history"
+                "{APACHE_FOLDER} is not imported, because {FOLDER} is newer. An Apache server has changed \
+                 {APACHE_FOLDER}, so this server does not vote until it has synchronized with the leader"
             );
             Ok(())
         }

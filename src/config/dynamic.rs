@@ -215,7 +215,9 @@ impl DynamicFiles {
         {
             tracing::warn!(
                 target: "ensemble",
-                %error, "cannot copy the ensemble's configuration to dataDir; it will be lost if the target of the zoo.cfg symlink is replaced"
+                %error,
+                "cannot copy the ensemble's configuration to dataDir. The only copy is now in the folder that the \
+                 zoo.cfg symlink points to, and is lost if that folder is replaced"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

@@ -100,8 +100,8 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         tracing::error!(
             target: "storage",
             %damage,
-            "a snapshot is damaged, recovered all data from an older one and the log; it is kept as *.damaged \
-             until there are enough valid snapshots"
+            "a snapshot is damaged, recovered all data from an older one and the log. The damaged file is kept as \
+             *.damaged until there are enough valid snapshots"
         );
     }
     if let Some(torn) = &recovered.log.repairs.torn {
@@ -116,8 +116,8 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         tracing::warn!(
             target: "storage",
             %log_end, %snapshot,
-            "the log ends before the newest snapshot, so this server has lost all writes after that snapshot; \
-             starting from the snapshot. The log folder is an older copy"
+            "the log ends before the newest snapshot, starting from the snapshot. The log folder is an older copy, \
+             so this server has lost all writes after that snapshot"
         );
     }
     for note in &recovered.log.repairs.notes {

@@ -87,8 +87,8 @@ impl Answer {
 
     /// Returns the JSON object, with the command's name added.
     pub(super) fn into_json(self, command: &str) -> Value {
-        let mut object = self.fields;
-        object.insert("command".to_owned(), command.into());
+        let mut object = Map::from_iter([("command".to_owned(), command.into())]);
+        object.extend(self.fields);
         object.into()
     }
 }

@@ -87,8 +87,8 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         tracing::warn!(
             target: "ensemble",
             %members,
-            "the data has a newer configuration than zoo.cfg and its dynamic files, so a leader needs a quorum of both; if zoo.cfg \
-             is right, add the line version={version:x} to its members"
+            "the data has a newer configuration than zoo.cfg and its dynamic files. A leader therefore needs a \
+             quorum in both configurations. If zoo.cfg is right, add the line version={version:x} to its members"
         );
     }
     Some(Arc::new(recovered))

@@ -138,9 +138,9 @@ pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
             target: "ensemble",
             activated = format_args!("{:x}", activated.version),
             present = format_args!("{:x}", present.version),
-            "the leader's configuration is older than this server's, ignoring it; the data was wiped or restored, but \
-             the configuration files were kept; to fix this on each server, remove the version suffix from the name \
-             of the dynamic file and from dynamicConfigFile"
+            "the leader's configuration is older than this server's, ignoring it. This happens if the data was \
+             wiped or restored and the configuration files were kept. To fix it, remove the version suffix from the \
+             name of the dynamic file and from dynamicConfigFile on each server"
         );
     }
 }

@@ -79,7 +79,7 @@ pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDo
         target: "ensemble",
         leader = zab.leader().0, znodes = loss.znodes, last_zxid = %cx.core.log_end(),
         folder = names(&cx.options.data_folders), missing_at_leader = loss.path,
-        "refused to follow the leader: this member would lose data that the leader lacks"
+        "refused to follow the leader, because following it would delete data on this member"
     );
     tracing::error!(
         target: "ensemble",

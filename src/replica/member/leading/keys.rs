@@ -35,8 +35,8 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "session password key withdrawn, closing connections so that clients get Apache-compatible passwords: \
-                 a server does not support the key or has zoo.sessionPasswords=apache"
+                "switching to Apache's session passwords, closing client connections so that clients get new ones. \
+                 A server in the ensemble does not support secret passwords or has zoo.sessionPasswords=apache"
             );
             clients::close_users_of_key(core);
         }

@@ -76,7 +76,7 @@ pub(super) fn is_taken(
         tracing::warn!(
             target: "ensemble",
             server = server.0, peer = ?links.peer(link), %present,
-            "a server with the id of a connected member has connected from another address, closing the new connection"
+            "two servers use the same id, closing the newer connection; check the myid files"
         );
     }
     is_taken
