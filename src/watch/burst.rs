@@ -145,13 +145,20 @@ impl Burst {
 
     /// Returns one watcher's events so far, without visiting other watchers. No later call returns them again.
     pub fn take(&mut self, table: &WatchTable, watcher: Watcher) -> Events {
-        if table.left.get(watcher.0 as usize).is_none_or(|left| left.live == 0) {
-            return 0;
-        }
+        let Some(left) = table.left.get(watcher.0 as usize).filter(|left| left.live > 0) else { return 0 };
         let (taken, logged) = self.early.insert(watcher, (self.events, self.log.len())).unwrap_or_default();
-        let touched = self.log[logged..].iter().map(|at| &self.touched[*at]);
-        let heard = touched.map(|touched| touched.heard_by(table.paths.watchers(touched.slot).modes(watcher)));
-        heard.fold(0, |all, events| all | events) & !taken
+        let add = |all: Events, at: &usize| {
+            let touched = &self.touched[*at];
+            all | touched.heard_by(table.paths.watchers(touched.slot).modes(watcher))
+        };
+        // Either list can be long: other clients may watch every ancestor of a deep path. So search the shorter one.
+        let (own, new) = (left.slots.as_slice(), &self.log[logged..]);
+        let heard = if own.len() < new.len() {
+            own.iter().filter_map(|slot| self.by_slot.get(&PathSlot(*slot))).fold(0, add)
+        } else {
+            new.iter().fold(0, add)
+        };
+        heard & !taken
     }
 
     /// Finds the watchers of all events, removes the triggered one-shot watches, and empties the burst.
@@ -193,5 +200,26 @@ impl Burst {
         self.log.clear();
         self.early.clear();
         Fired { watchers, ..fired }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::watch::WatchKind;
+
+    #[test]
+    fn taking_events_does_not_visit_the_watches_of_others() {
+        let (mut table, mut burst) = (WatchTable::new(1), Burst::default());
+        for depth in 1..=50 {
+            table.add(&"/a".repeat(depth), WatchKind::PersistentRecursive, Watcher(0));
+        }
+        table.add("/b", WatchKind::Data, Watcher(1));
+        for path in ["/a".repeat(50), "/b".to_owned(), "/a".repeat(50)] {
+            assert!(burst.add(&table, &path, Tables::Data));
+        }
+        // A search of the log would panic now.
+        burst.log.fill(usize::MAX);
+        assert_eq!([burst.take(&table, Watcher(1)), burst.take(&table, Watcher(1))], [0b10, 0]);
     }
 }

@@ -2,6 +2,8 @@
 multis, paths and lists of children."""
 
 import itertools
+import os
+import signal
 import string as letters
 import time
 
@@ -354,6 +356,32 @@ def many_events_for_many_watchers(arena):
     check(watchers[-1].events == 30_000, f"{watchers[-1].events} of 30,000 events came before the response")
     for watcher in watchers:
         watcher.socket.close(reset=True)
+
+
+@attack(Standalone)
+def watchers_that_write_in_the_same_batch(arena):
+    """300 watchers of 100 changes with long paths have writes in the same batch: each gets every event once, and in time."""
+    client, path = arena.client(), "/" + "w" * 2000
+    client.create(path)
+    watchers = [arena.client() for _ in range(300)]
+    for watcher in watchers:
+        watcher.ask(Op.ADD_WATCH, string(path) + i32(0))
+    # A paused server finds all requests at once when it resumes.
+    with arena.without_victims():
+        os.kill(arena.server.pid, signal.SIGSTOP)
+        try:
+            client.push(Op.SET_DATA, set_data_body(path, b"", -1))
+            for number, watcher in enumerate(watchers):
+                watcher.push(Op.SET_DATA, set_data_body(path if number < 99 else "/", b"", -1))
+        finally:
+            os.kill(arena.server.pid, signal.SIGCONT)
+        changes = [writer.take()[0] for writer in (client, *watchers[:99])]
+        for watcher, zxid in zip(watchers, changes[1:] + [watcher.take()[0] for watcher in watchers[99:]]):
+            earlier = sum(change <= zxid for change in changes)
+            check(watcher.events >= earlier, f"{watcher.events} of {earlier} events came before the response")
+            watcher.get(path)
+            check(watcher.events == 100, f"a watcher got {watcher.events} events instead of 100")
+            watcher.socket.close(reset=True)
 
 
 def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):

@@ -45,6 +45,8 @@ struct Pending<'c> {
     /// The change of each event in `burst`.
     changes: Vec<&'c Change>,
     path_bytes: usize,
+    /// The size of the events that watchers have taken early, as copies.
+    taken_bytes: usize,
 }
 
 impl State {
@@ -87,7 +89,12 @@ impl State {
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
+        // Every watcher may have a response in this batch, so copying the burst for each of them is not bounded.
+        if pending.taken_bytes > COPIED_BYTES_MAX {
+            return self.fire_pending(options, fan_out);
+        }
         for at in positions(pending.burst.take(&self.watches, watcher)) {
+            pending.taken_bytes += EVENT_BYTES + pending.changes[at].path.len();
             self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers);
         }
     }
@@ -107,7 +114,7 @@ impl State {
         }
         self.share(&pending.changes, &fired.watchers);
         pending.changes.clear();
-        pending.path_bytes = 0;
+        (pending.path_bytes, pending.taken_bytes) = (0, 0);
     }
 
     /// Copies an event to a watcher that is allowed to see it.
