@@ -90,8 +90,10 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     check_address_space(address_space)?;
     process::limit_arenas(address_space);
     warn_of_exposed_ports(&config);
+    let mut http_options = config.http_options(has_ipv6());
+    http_options.commands.audit = audit.as_ref().map(AuditLog::queue);
     // Health checks need an answer while an import or the recovery runs.
-    let http = HttpServer::start(config.http_options(has_ipv6())).map_err(|error| advice::http_failed(&error))?;
+    let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
     takeover::finish_setting_aside(&config)?;

@@ -19,6 +19,7 @@ use crate::config::{self, APACHE_FOLDER, Config, FOLDER, Source};
 use crate::ids::{Epoch, Zxid};
 use crate::server::node::StartError;
 use crate::server::options::Options;
+use crate::server::restore;
 use crate::server::takeover::{self, ApacheFolders, GiveBackError, Judged, TakeoverError};
 use crate::storage::StorageError;
 use crate::storage::apache::export::{ExportError, Exported};
@@ -380,9 +381,17 @@ fn with_folders(
     command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
 ) -> Result<ExitCode, Failure> {
     let (config, options) = configured(args)?;
+    check_no_restore(&options)?;
     let result = command(&config, &options);
     give_to_owners(&config);
     result
+}
+
+/// An export would contain the data from before the restore, and the next start would replace the result of an import.
+fn check_no_restore(options: &Options) -> Result<(), Failure> {
+    let Some(file) = restore::pending(options) else { return Ok(()) };
+    let advice = "start the server once to complete the restore";
+    Err(Failure::new(EXIT_DATA, "a restore is incomplete", Some(&file.display()), Some(advice)))
 }
 
 fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCode, Failure> {

@@ -135,6 +135,7 @@ impl Config {
             interval: self.http.rate_limit_interval,
             // The admin port verifies certificates itself, even if the client port has no TLS.
             auth: pipeline::auth::Options { x509: true, ..self.auth_options() },
+            audit: None,
             backup_folder: self.storage.data_dir.join(BACKUP_FOLDER),
             client_address: client_address.map(|own| HostPort { host: own.ip().to_string(), port: own.port() }),
             initial_configuration: self.http.disclosure.file.clone(),

@@ -2,10 +2,12 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::pipeline::auth;
 use crate::quorum::HostPort;
+use crate::server::audit;
 use crate::tls::Acceptor;
 
 /// Options of all HTTP interfaces.
@@ -38,6 +40,8 @@ pub struct CommandOptions {
     pub interval: Duration,
     /// How the clients of `snapshot` and `restore` authenticate.
     pub auth: auth::Options,
+    /// Receives the audit records of `snapshot` and `restore`; `None`: no auditing.
+    pub audit: Option<Arc<audit::Queue>>,
     /// Where `snapshot?streaming=false` saves its file.
     pub backup_folder: PathBuf,
     /// The address of the client port at startup.

@@ -115,6 +115,11 @@ pub fn finish(options: &Options) -> Result<Option<Outcome>, RestoreError> {
     Ok(Some(outcome))
 }
 
+/// The staged file that the next start will install, if there is one.
+pub fn pending(options: &Options) -> Option<PathBuf> {
+    Staging::of(options).staged().ok().flatten().map(|(path, _)| path)
+}
+
 /// Removes an upload that a crash has interrupted. The data folder must be locked, and no upload may be in progress.
 pub fn discard_upload(staging: &Staging) {
     // There is usually no such file.

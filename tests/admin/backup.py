@@ -4,8 +4,11 @@ import base64
 import glob
 import hashlib
 import os
+import re
 import socket
 import ssl
+import struct
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 
 from tests import ROOT
@@ -175,6 +178,28 @@ def round_trip():
         assert server.stop()[0] == 0, "SIGTERM stops the restarted server"
 
 
+def crafted(owners):
+    """A snapshot file with these paths and ephemeral owners."""
+    tail = lambda owner: struct.pack(">qqqqqiiiqq", -1, 1, 1, 0, 0, 0, 0, 0, owner, 1)
+    znodes = b"".join(string(path) + string("") + tail(owner) for path, owner in owners.items())
+    body = b"ZKSN" + struct.pack(">iqii", 2, -1, 0, 0) + znodes + string("/")
+    return body + struct.pack(">q", zlib.adler32(body)) + string("/")
+
+
+def audit_lines_and_reserved_znodes():
+    with standalone("zoo", KEYS | {"audit.enable": "true"}) as server:
+        assert command(server, "snapshot", headers={"Authorization": "digest eve:hunter2"}).status == 403
+        snapshot(server)
+        response = restore(server, crafted({"": 0, "/zookeeper": 7, "/a": 0}))
+        assert response.status == 500 and "/zookeeper is not persistent" in response.json()["error"], response
+        restored(server, crafted({"": 0, "/zookeeper": 0, "/a": 0}), 1)
+        server.stop()
+        with open(server.log_file, encoding="utf-8") as file:
+            lines = re.findall(r"audit: user=(\w+),[^\t]+\tip=[^\t]+\toperation=(snapshot|restore)\tresult=(\w+)", file.read())
+        restores = [("super", "restore", result) for result in ("invoked", "failure", "invoked", "success")]
+        assert lines == [("eve", "snapshot", "failure"), ("super", "snapshot", "success"), *restores], lines
+
+
 def start_upload(server, body):
     """Sends half of a restore request."""
     sock = socket.create_connection((server.host, server.keys["admin.serverPort"]))
@@ -263,6 +288,7 @@ def ensemble_restore():
         ensemble.spawn([first])
         ensemble.wait("the member refuses its leader", lambda: "not restored from the same snapshot" in ensemble[first].log(logged))
         assert ensemble[first].mode() is None and "/new" in tree(ensemble[leader])
+        assert command(ensemble[first], "snapshot", headers=SUPER).status == 503, "curl -f must not save the error"
         for identity in second, leader, 4:
             restored(ensemble[identity], *own[1:])
         leader = assert_all_have(own[0])
@@ -286,4 +312,5 @@ def ensemble_restore():
         assert_all_have(foreign[0])
 
 
-CASES = [authorization, certificates, limits, round_trip, kill_during_restore, exchange_with_apache, ensemble_restore]
+CASES = [authorization, certificates, limits, round_trip, audit_lines_and_reserved_znodes, kill_during_restore,
+         exchange_with_apache, ensemble_restore]

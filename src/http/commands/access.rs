@@ -10,6 +10,7 @@ use crate::http::context::Context;
 use crate::http::exchange::Peer;
 use crate::pipeline::{acl, auth};
 use crate::server::Observation;
+use crate::server::audit::AdminRecorder;
 use crate::wire::acl::Id;
 
 /// Whether a browser sends this request for a page of another site. Other clients send none of these headers.
@@ -23,7 +24,8 @@ pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
     host.is_none() || host != headers.get(HOST).map(|own| own.as_bytes())
 }
 
-/// Checks that the client may read or replace the whole tree, regardless of the ACLs in it.
+/// Checks that the client may read or replace the whole tree, regardless of the ACLs in it. Returns the recorder
+/// for the command's audit lines.
 ///
 /// Apache also accepts the permissions of `world:anyone`. With the default ACL of `/`, any password passes there.
 pub(super) async fn authorize(
@@ -31,9 +33,12 @@ pub(super) async fn authorize(
     peer: &Peer,
     command: Command,
     headers: &HeaderMap,
-) -> reply::Result<()> {
+) -> reply::Result<AdminRecorder> {
     let options = context.options.commands.auth.clone();
     let identities = identities(headers, peer, &options);
+    let presented = identities.as_deref().unwrap_or_default();
+    let audit =
+        AdminRecorder::new(context.options.commands.audit.clone(), command.name(), peer.address.ip(), presented);
     let check = move |observation: Observation| {
         check_serving(command, &observation)?;
         let (identities, tree) = (identities?, &observation.version);
@@ -44,8 +49,9 @@ pub(super) async fn authorize(
     let result = context.observe(Word::Isro, check).await?;
     if result == Err(Refusal::NotAuthorized) {
         tracing::warn!(target: "http", peer = %peer.address, command = command.name(), "admin command not authorized");
+        audit.finished(false);
     }
-    result
+    result.map(|()| audit)
 }
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.

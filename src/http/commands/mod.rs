@@ -21,9 +21,10 @@ pub(super) mod state;
 
 use std::sync::Arc;
 
-use hyper::header::ALLOW;
+use hyper::header::{ALLOW, AUTHORIZATION};
 use hyper::{Method, StatusCode};
 
+use self::reply::Refusal;
 use super::context::Context;
 use super::exchange::{Body, Peer, Request, Response, WithHeader, empty, method_not_allowed};
 use crate::admin::command::{self, Command};
@@ -59,13 +60,27 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, req
 
 async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
     if matches!(command, Command::Snapshot | Command::Restore) {
-        access::authorize(context, peer, command, request.headers()).await?;
+        let has_credentials = request.headers().contains_key(AUTHORIZATION);
+        // With Apache's status 200, a backup script would save the error message as its snapshot.
+        let adjust = |refusal| match refusal {
+            Refusal::NotServing if has_credentials => Refusal::CannotTransfer,
+            refusal => refusal,
+        };
+        transfer(context, peer, command, request).await.map_err(adjust)
+    } else if request.method() == Method::POST {
+        Ok(method_not_allowed("GET, HEAD"))
+    } else {
+        queries::run(context, command, request).await
     }
+}
+
+/// Runs `snapshot` or `restore`.
+async fn transfer(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
+    let audit = access::authorize(context, peer, command, request.headers()).await?;
     match (command, request.method() == Method::POST) {
-        (Command::Restore, true) => restore::run(context, peer, request).await,
+        (Command::Restore, true) => restore::run(context, peer, request, audit).await,
         (Command::Restore, false) => Ok(method_not_allowed("POST")),
         (_, true) => Ok(method_not_allowed("GET, HEAD")),
-        (Command::Snapshot, false) => snapshot::run(context, peer, request).await,
-        (_, false) => queries::run(context, command, request).await,
+        (_, false) => snapshot::run(context, peer, request, audit).await,
     }
 }

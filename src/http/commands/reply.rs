@@ -14,6 +14,8 @@ pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     NotServing,
+    /// Like `NotServing`, for a client that expects to receive or restore a snapshot.
+    CannotTransfer,
     /// The server does not report its status in time.
     Unresponsive,
     TooLarge,
@@ -27,6 +29,7 @@ impl Refusal {
     pub(super) fn response(self, name: &str) -> Response {
         let (status, error) = match self {
             Self::NotServing => (StatusCode::OK, NOT_SERVING),
+            Self::CannotTransfer => (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING),
             Self::Unresponsive => (StatusCode::SERVICE_UNAVAILABLE, "The server is overloaded or stuck"),
             Self::TooLarge => (StatusCode::SERVICE_UNAVAILABLE, "The response would not fit in memory"),
             Self::NoCredentials => (StatusCode::UNAUTHORIZED, "Auth info is missing for the command"),

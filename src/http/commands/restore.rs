@@ -19,13 +19,14 @@ use crate::admin::json::fields;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request};
 use crate::rt::clock;
+use crate::server::audit::AdminRecorder;
 
 const COMMAND: Command = Command::Restore;
 
 /// Pieces of the body that may wait for the worker. Each is at most one read buffer long.
 const PIECES_MAX: usize = 16;
 
-pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -> reply::Result {
+pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, audit: AdminRecorder) -> reply::Result {
     let options = &context.options.commands;
     if !options.is_restore_enabled {
         let error = "The command is disabled by admin.restore.enabled=false";
@@ -42,12 +43,14 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
         }
     };
     tracing::info!(target: "server", peer = %peer.address, "receiving snapshot to restore");
+    audit.invoked();
     let (sender, pieces) = mpsc::channel(PIECES_MAX);
     let shared = context.clone();
     // The worker also records the outcome, because it continues if the client disconnects after the upload.
     let worker = spawn_blocking(move || {
         let _permit = permit;
         let result = restorer.restore(current, &mut Upload { pieces, piece: Bytes::new() });
+        audit.finished(result.is_ok());
         match &result {
             Ok(_) => shared.record(Measure::RestoreTime, clock::now().since(begun)),
             Err(error) => {

@@ -23,6 +23,7 @@ use crate::admin::json::Fields;
 use crate::http::context::Context;
 use crate::http::exchange::{Body, Peer, Request, Response, WithHeader, parameter};
 use crate::rt::clock;
+use crate::server::audit::AdminRecorder;
 use crate::server::backup::Backup;
 
 const COMMAND: Command = Command::Snapshot;
@@ -30,7 +31,7 @@ const COMMAND: Command = Command::Snapshot;
 /// Slices of about 256 KiB that may wait for the client.
 const SLICES_MAX: usize = 4;
 
-pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -> reply::Result {
+pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, audit: AdminRecorder) -> reply::Result {
     let options = &context.options.commands;
     if !options.is_snapshot_enabled {
         let error = "The command is disabled by admin.snapshot.enabled=false";
@@ -48,12 +49,15 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
     let backup = context.observe(COMMAND.word(), capture).await??;
     let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
     let prepare = move || -> io::Result<_> {
-        if is_streaming {
+        let prepared = if is_streaming {
             // The size is in a header, so the tree is encoded twice.
             backup.size().map(|size| (size, Some((backup, permit))))
         } else {
             backup.save(&folder).map(|size| (size, None))
-        }
+        };
+        // The worker records this, because it continues if the client disconnects.
+        audit.finished(prepared.is_ok());
+        prepared
     };
     let (size, unsent) = match spawn_blocking(prepare).await.unwrap_or_else(|error| Err(error.into())) {
         Ok(prepared) => prepared,

@@ -14,7 +14,7 @@ use crate::replica::message::{ConnectionId, Write};
 use crate::wire::acl::Id;
 
 /// Maximum length of the names that every line repeats.
-const REPEATED_BYTES_MAX: usize = 512;
+pub(super) const REPEATED_BYTES_MAX: usize = 512;
 
 /// Ends a list that omits names.
 const OMITTED: &str = "...";
@@ -84,7 +84,7 @@ fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client>
     Arc::new(Client { session: write.session, address, users: names.join(",") })
 }
 
-fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
+pub(super) fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
     let name = match &*id.scheme {
         // This identity accompanies the one that the super user has proved.
         "super" => return None,

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use super::record::{Actor, Operation, Outcome, Record};
 use crate::admin::iso_time;
+use crate::ids::SessionId;
 use crate::pipeline::{CONFIG_PATH, auth};
 use crate::wire::acl::{AclList, Perms};
 use crate::wire::create_mode::CreateMode;
@@ -37,7 +38,9 @@ impl Format {
             Self::Json => write!(out, r#"{{"timestamp":"{time}","level":"{level}","target":"audit""#),
         };
         let (session, user, address) = match actor {
-            Actor::Client(client) => (Some(client.session), &*client.users, client.address),
+            Actor::Client(client) => {
+                (Some(client.session).filter(|&session| session != SessionId::NONE), &*client.users, client.address)
+            }
             Actor::SessionEnd(session) => (Some(*session), server_user, None),
             Actor::Server => (None, server_user, None),
         };

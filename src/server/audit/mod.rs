@@ -16,10 +16,12 @@
 //! | `clients` | the user names of a connection, with a bounded cost per line |
 //! | `pending` | the requests that wait for their responses |
 //! | `recorder` | turns the replica's input and output into records |
+//! | `admin` | the records of `snapshot` and `restore` |
 //! | `queue` | bounds the unwritten records, and shares that space among clients |
 //! | `line` | formats a record as text or JSON |
 //! | `writer` | the thread that writes the lines |
 
+mod admin;
 mod clients;
 mod line;
 mod pending;
@@ -31,6 +33,7 @@ mod request;
 mod tests;
 mod writer;
 
+pub use admin::AdminRecorder;
 pub use line::Format;
 pub use queue::Queue;
 pub(super) use recorder::Recorder;

@@ -37,6 +37,7 @@ pub(super) enum Actor {
 /// A client, as a line describes it.
 #[derive(Debug)]
 pub(super) struct Client {
+    /// [`SessionId::NONE`] for a client of the admin port.
     pub(super) session: SessionId,
     pub(super) address: Option<IpAddr>,
     /// Its user names, separated by commas.
@@ -57,6 +58,8 @@ pub(super) enum Operation {
     Multi,
     Reconfig,
     EphemeralDeletion(Box<str>),
+    /// The admin command with this name.
+    Admin(&'static str),
     ServerStart,
     ServerStop,
     /// This many records are missing before this line.
@@ -64,7 +67,7 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    /// The name from Apache's `AuditConstants`. Apache has no line for dropped records.
+    /// The name from Apache's `AuditConstants`. Apache has no line for admin commands or dropped records.
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Create { .. } => "create",
@@ -74,6 +77,7 @@ impl Operation {
             Self::Multi => "multiOperation",
             Self::Reconfig => "reconfig",
             Self::EphemeralDeletion(_) => "ephemeralZNodeDeletionOnSessionCloseOrExpire",
+            Self::Admin(name) => name,
             Self::ServerStart => "serverStart",
             Self::ServerStop => "serverStop",
             Self::Dropped(_) => "auditRecordsDropped",

@@ -36,6 +36,9 @@ const NAME: &str = "the snapshot";
 /// The highest epoch that a file may have. Epochs never decrease, so a wrong file must not use them up.
 const EPOCH_MAX: u32 = 1 << 30;
 
+/// The server's own znodes.
+const RESERVED: [&str; 4] = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
+
 /// The state in a snapshot file.
 pub struct State {
     tree: Tree,
@@ -77,6 +80,12 @@ impl State {
         }
         if tree.view().znode("/zookeeper").is_none() {
             return Err(unusable("it has no znode /zookeeper".to_owned()));
+        }
+        // The server would delete such a znode later. A member cannot start without `/zookeeper`.
+        let is_temporary =
+            |path: &&str| tree.view().znode(path).is_some_and(|znode| znode.persisted().ephemeral_owner != 0);
+        if let Some(path) = RESERVED.into_iter().find(is_temporary) {
+            return Err(unusable(format!("its znode {path} is not persistent")));
         }
         // The zxid is at the end of the file. A failed transaction sets it and changes nothing else.
         let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::ERROR };

@@ -1,0 +1,48 @@
+//! The lines for the admin commands `snapshot` and `restore`, which read or replace the tree regardless of its ACLs.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::clients::{REPEATED_BYTES_MAX, user_name};
+use super::queue::Queue;
+use super::record::{Actor, Client, Operation, Outcome, Record};
+use crate::ids::SessionId;
+use crate::pipeline::auth;
+use crate::rt::clock;
+use crate::wire::acl::Id;
+
+/// Records one request for an admin command.
+pub struct AdminRecorder {
+    /// `None` if the audit log is disabled.
+    queue: Option<Arc<Queue>>,
+    command: &'static str,
+    client: Arc<Client>,
+}
+
+impl AdminRecorder {
+    /// For a request from `address` that has presented `identities`.
+    pub fn new(queue: Option<Arc<Queue>>, command: &'static str, address: IpAddr, identities: &[Id<'_>]) -> Self {
+        let ip = auth::ip_identity(address);
+        let names = identities.iter().filter(|id| id.scheme != "ip").filter_map(user_name);
+        let names = names.map(|name| &name[..name.floor_char_boundary(REPEATED_BYTES_MAX)]);
+        let users = names.chain([&*ip.id]).collect::<Vec<_>>().join(",");
+        let client = Client { session: SessionId::NONE, address: Some(address.to_canonical()), users };
+        Self { queue, command, client: Arc::new(client) }
+    }
+
+    /// Records the start of a command that can take effect even if the process ends before its result.
+    pub fn invoked(&self) {
+        self.record(Outcome::Invoked);
+    }
+
+    /// Records the result.
+    pub fn finished(&self, is_success: bool) {
+        self.record(if is_success { Outcome::Success } else { Outcome::Failure });
+    }
+
+    fn record(&self, outcome: Outcome) {
+        let Some(queue) = &self.queue else { return };
+        let (actor, operation) = (Actor::Client(self.client.clone()), Operation::Admin(self.command));
+        queue.offer(std::iter::once(Record { time: clock::wall(), actor, operation, outcome }));
+    }
+}
