@@ -36,7 +36,7 @@ impl Verdict {
         let all = || answers.iter().filter_map(Answer::health);
         let working = || all().filter(|health| works(health));
         let leader = working().find(|health| health.role == Some(Role::Leader));
-        // A server outside the quorum may have an old configuration.
+        // Prefer the leader's number of voters, because a server outside the quorum may have an old configuration.
         let voters = leader.into_iter().chain(working()).chain(all()).find_map(|health| health.voters);
         // A member works only while its leader has a quorum, so one working member proves that there is one.
         if working().next().is_none() {
@@ -57,7 +57,7 @@ impl Verdict {
                 format!("{voters} of {voters} voters are in the quorum")
             }
             Some(voters) => format!("the ensemble has a quorum; only {asked} of its {voters} voters were asked"),
-            None => "the ensemble has a quorum; its size is unknown, so ask the admin ports for more".to_owned(),
+            None => "the ensemble has a quorum; ask the admin ports to learn the number of voters".to_owned(),
         };
         Self { level: Level::Healthy, reason, voters }
     }

@@ -36,14 +36,16 @@ pub(super) struct Sample {
 pub(super) enum Range {
     /// One minute, with every sample.
     Live,
-    /// Five minutes, with one point for five seconds. Opening the page does not change how the charts look.
+    /// Five minutes, with one point per five seconds. That is the background sampling rate, so the resolution is the
+    /// same whether or not a page was open.
     Minutes,
     /// One hour, with one point for about ten seconds.
     Hour,
 }
 
 impl Range {
-    /// The shortest interval of a point. It is below the nominal one, because samples are never exactly on time.
+    /// The minimum time between two points. It is slightly below the nominal interval, because samples are never
+    /// exactly on time.
     const fn step(self) -> Duration {
         Duration::from_millis(match self {
             Self::Live => 500,
@@ -159,10 +161,10 @@ fn role_text(reading: &Reading) -> String {
     let (leader, epoch) = (report.leader.map_or(0, |leader| leader.0), report.epoch.0);
     match reading.standing {
         Standing::Leading => format!("Became the leader of epoch {epoch}"),
-        Standing::Following => format!("Began to follow server {leader} in epoch {epoch}"),
-        Standing::Observing => format!("Began to observe server {leader} in epoch {epoch}"),
-        Standing::ReadOnly => "Began to serve only reads, without a leader".to_owned(),
-        Standing::Looking | Standing::Standalone => "Began to look for a leader".to_owned(),
+        Standing::Following => format!("Started following server {leader} in epoch {epoch}"),
+        Standing::Observing => format!("Started observing server {leader} in epoch {epoch}"),
+        Standing::ReadOnly => "Entered read-only mode, without a leader".to_owned(),
+        Standing::Looking | Standing::Standalone => "Started looking for a leader".to_owned(),
     }
 }
 
