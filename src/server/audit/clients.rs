@@ -14,7 +14,7 @@ use crate::replica::message::{ConnectionId, Write};
 use crate::wire::acl::Id;
 
 /// Maximum length of the names that every line repeats.
-const REPEATED_BYTES_MAX: usize = 512;
+pub(super) const REPEATED_BYTES_MAX: usize = 512;
 
 /// Ends a list that omits names.
 const OMITTED: &str = "...";
@@ -85,7 +85,7 @@ fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client>
     Arc::new(Client { session: write.session, address, users: names.join(",") })
 }
 
-fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
+pub(super) fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
     let name = match &*id.scheme {
         // The super user also has the identity that it authenticated with, and that one is listed.
         "super" => return None,
