@@ -130,8 +130,8 @@ impl Config {
     fn command_options(&self) -> http::options::CommandOptions {
         let client_address = self.client.listen.map(|listen| address(listen, false));
         http::options::CommandOptions {
-            is_snapshot_enabled: self.http.is_snapshot_enabled,
-            is_restore_enabled: self.http.is_restore_enabled,
+            snapshot: self.http.snapshot,
+            restore: self.http.restore,
             interval: self.http.rate_limit_interval,
             // The admin port verifies certificates itself, even if the client port has no TLS.
             auth: pipeline::auth::Options { x509: true, ..self.auth_options() },

@@ -13,7 +13,7 @@ use super::notices::NoticeKind;
 use super::security::{self, StoreSettings};
 use super::settings::Settings;
 use crate::http::console::Policy;
-use crate::http::options::Transport;
+use crate::http::options::{Access, Transport};
 use crate::tls::{ClientAuth, Protocol};
 
 const ADMIN_PORT_DEFAULT: u16 = 8080;
@@ -43,9 +43,9 @@ pub struct HttpConfig {
     /// `admin.idleTimeout`.
     pub idle_timeout: Duration,
     /// `admin.snapshot.enabled`.
-    pub is_snapshot_enabled: bool,
+    pub snapshot: Access,
     /// `admin.restore.enabled`.
-    pub is_restore_enabled: bool,
+    pub restore: Access,
     /// `admin.rateLimiterIntervalInMS`.
     pub rate_limit_interval: Duration,
     /// The configuration as the admin commands show it.
@@ -79,8 +79,8 @@ impl HttpConfig {
             command_path: command_path(settings)?,
             console: console::read(settings)?,
             idle_timeout,
-            is_snapshot_enabled: settings.flag("admin.snapshot.enabled", true),
-            is_restore_enabled: settings.flag("admin.restore.enabled", true),
+            snapshot: access(settings, "admin.snapshot.enabled"),
+            restore: access(settings, "admin.restore.enabled"),
             rate_limit_interval: Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0)),
             disclosure: Disclosure::new(file, settings),
         })
@@ -121,6 +121,14 @@ fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
     let handshake = security::Handshake { client_auth, protocols: &[Protocol::Tls13, Protocol::Tls12], suites: None };
     let acceptor = security::acceptor(settings, by, (&keys, &trust), handshake, "admin.needClientAuth=false")?;
     Ok(if forced.is_some() { Transport::Secure(acceptor) } else { Transport::Either(acceptor) })
+}
+
+fn access(settings: &mut Settings, key: &'static str) -> Access {
+    match settings.text(key) {
+        None => Access::SuperUser,
+        Some(_) if settings.flag(key, false) => Access::RootAcl,
+        Some(_) => Access::Nobody,
+    }
 }
 
 fn metrics(settings: &mut Settings) -> Result<Option<Listen>, ConfigError> {

@@ -29,13 +29,25 @@ pub struct Options {
     pub commands: CommandOptions,
 }
 
+/// Who may run `snapshot` or `restore`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Access {
+    /// The command's key is `false`.
+    Nobody,
+    /// The key is not set. The ACL of `/` must not count then, because by default any client can change it.
+    #[default]
+    SuperUser,
+    /// The key is `true`: also each identity that has its own entry with all permissions in the ACL of `/`.
+    RootAcl,
+}
+
 /// Options of the admin commands.
 #[derive(Clone, Debug, Default)]
 pub struct CommandOptions {
     /// `admin.snapshot.enabled`.
-    pub is_snapshot_enabled: bool,
+    pub snapshot: Access,
     /// `admin.restore.enabled`.
-    pub is_restore_enabled: bool,
+    pub restore: Access,
     /// The minimum time between two snapshots, and between two restores (`admin.rateLimiterIntervalInMS`).
     pub interval: Duration,
     /// How the clients of `snapshot` and `restore` authenticate.

@@ -64,8 +64,7 @@ struct Siblings {
     /// Their index range in the part's `names`.
     from: usize,
     to: usize,
-    /// The size of their data.
-    bytes: u64,
+    usage: Usage,
 }
 
 impl Siblings {
@@ -120,15 +119,15 @@ impl Part {
             self.owned.push((znode.kind(), znode.stat.ephemeral_owner, path.clone()));
         }
         if let Some((parent, _)) = split_path(path) {
-            let (at, bytes) = (self.names.len(), znode.data_len() as u64);
+            let (at, usage) = (self.names.len(), Usage::of_znode(path, znode.data_len()));
             match self.siblings.last_mut().filter(|siblings| siblings.parent() == parent) {
-                Some(siblings) => (siblings.to, siblings.bytes) = (at + 1, siblings.bytes + bytes),
+                Some(siblings) => (siblings.to, siblings.usage) = (at + 1, siblings.usage.plus(usage)),
                 None => self.siblings.push(Siblings {
                     parent_hash: Znode::hash(parent, self.names.heap_seed()),
                     path: path.clone(),
                     from: at,
                     to: at + 1,
-                    bytes,
+                    usage,
                 }),
             }
             self.names.push(ChildName(path.clone()));
@@ -160,8 +159,8 @@ impl Part {
 /// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// The path of one child, the child map of its parent, and the size of the children's data.
-type Family = (SharedStr, Map<ChildName>, u64);
+/// The path of one child, the child map of its parent, and the usage of the children.
+type Family = (SharedStr, Map<ChildName>, Usage);
 
 /// Builds a tree from the parts of a snapshot.
 pub struct Loader {
@@ -257,12 +256,12 @@ impl Loader {
 /// Gives each parent its child map and its total. If there is a `problem`, frees the maps and returns the problem.
 fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
     let mut parents = Vec::with_capacity(families.len());
-    for (path, mut children, bytes) in families {
+    for (path, mut children, usage) in families {
         let parent = split_path(&path).expect("a child's path has a parent").0;
         match tree.head.nodes.get_mut(&mut tree.heap, parent) {
             Some(parent) if problem.is_none() => {
                 let subtree = tree.subtrees.open(&parent.path);
-                parents.push((parent.path.clone(), subtree, Usage { znodes: children.len() as u32, bytes }));
+                parents.push((parent.path.clone(), subtree, usage));
                 parent.children = Children::new(children, subtree);
             }
             _ => {
@@ -298,7 +297,8 @@ fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> V
         }
         for of_one in of_hash.chunk_by(|one, other| !is_mixed || one.parent() == other.parent()) {
             let children = names.take_map(of_one.iter().map(|some| some.from..some.to), &mut scratch);
-            families.push((of_one[0].path.clone(), children, of_one.iter().map(|some| some.bytes).sum()));
+            let usage = of_one.iter().map(|some| some.usage).fold(Usage::default(), Usage::plus);
+            families.push((of_one[0].path.clone(), children, usage));
         }
     }
     families
@@ -320,7 +320,8 @@ mod tests {
             let from = names.len();
             names.push(ChildName(path.clone()));
             // Simulate a hash collision among all parents but the last.
-            siblings.push(Siblings { parent_hash: u64::from(parent == "/a/a"), path, from, to: from + 1, bytes: 0 });
+            let (parent_hash, usage) = (u64::from(parent == "/a/a"), Usage::of_znode(&path, 0));
+            siblings.push(Siblings { parent_hash, path, from, to: from + 1, usage });
         }
         let families = raise_families(&mut names, &mut siblings);
         let mut tree = Tree::without_znodes(Options { hash_seed: 1, ..Options::default() });

@@ -13,15 +13,49 @@ use super::map::{Heap, Map};
 use super::view::View;
 use super::znode::{Descendants, SubtreeId, Znode, split_path};
 
-/// Versions know the count of each subtree with at least this many descendants. Readers count smaller subtrees
-/// themselves, in up to 2 ms.
+/// Versions know the count of each subtree whose descendants have at least this [`weight`]. Readers count smaller
+/// subtrees themselves, in up to 2 ms.
 pub(super) const LARGE: u32 = 4096;
 
-/// A number of znodes and the total size of their data in bytes.
+/// The relative cost of visiting a znode. A visit hashes the path, so a long path counts like several znodes.
+pub(super) const fn weight(path: &str) -> u64 {
+    1 + path.len() as u64 / 256
+}
+
+/// A number of znodes, the total size of their data in bytes, and their total [`weight`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Usage {
     pub(super) znodes: u32,
     pub(super) bytes: u64,
+    pub(super) weight: u64,
+}
+
+impl Usage {
+    /// The usage of one znode with `bytes` of data.
+    pub(super) const fn of_znode(path: &str, bytes: usize) -> Self {
+        Self { znodes: 1, bytes: bytes as u64, weight: weight(path) }
+    }
+
+    /// The sum. It wraps around, because a total can be negative in the middle of a rewind.
+    pub(super) const fn plus(self, other: Self) -> Self {
+        Self {
+            znodes: self.znodes.wrapping_add(other.znodes),
+            bytes: self.bytes.wrapping_add(other.bytes),
+            weight: self.weight.wrapping_add(other.weight),
+        }
+    }
+
+    const fn negated(self) -> Self {
+        Self {
+            znodes: self.znodes.wrapping_neg(),
+            bytes: self.bytes.wrapping_neg(),
+            weight: self.weight.wrapping_neg(),
+        }
+    }
+
+    const fn is_large(self) -> bool {
+        self.weight >= LARGE as u64
+    }
 }
 
 /// The descendants of one znode. Unused if there are none.
@@ -29,8 +63,7 @@ pub(super) struct Usage {
 struct Total {
     /// The total of the znode's parent.
     above: SubtreeId,
-    znodes: u32,
-    bytes: u64,
+    usage: Usage,
 }
 
 /// The totals of the writer's newest state, indexed by [`SubtreeId`].
@@ -66,23 +99,21 @@ impl Subtrees {
     pub(super) fn add(&mut self, parent: SubtreeId, usage: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
-            total.znodes += usage.znodes;
-            total.bytes += usage.bytes;
-            lowest_large = lowest_large.or_else(|| (total.znodes >= LARGE).then_some(subtree));
+            total.usage = total.usage.plus(usage);
+            lowest_large = lowest_large.or_else(|| total.usage.is_large().then_some(subtree));
         });
         self.mark(lowest_large);
     }
 
-    /// Subtracts a childless znode with `bytes` of data. Frees the total `parent` if it was the last child.
-    pub(super) fn remove(&mut self, parent: SubtreeId, bytes: usize) {
+    /// Subtracts a childless znode. Frees the total `parent` if it was the last child.
+    pub(super) fn remove(&mut self, parent: SubtreeId, znode: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
-            lowest_large = lowest_large.or_else(|| (total.znodes >= LARGE).then_some(subtree));
-            total.znodes -= 1;
-            total.bytes = total.bytes.wrapping_sub(bytes as u64);
+            lowest_large = lowest_large.or_else(|| total.usage.is_large().then_some(subtree));
+            total.usage = total.usage.plus(znode.negated());
         });
         self.mark(lowest_large);
-        if self.totals.get(parent.index()).is_some_and(|total| total.znodes == 0) {
+        if self.totals.get(parent.index()).is_some_and(|total| total.usage.znodes == 0) {
             self.unused.push(parent);
         }
     }
@@ -102,9 +133,10 @@ impl Subtrees {
 
     #[inline(never)]
     fn publish_from(&self, mut subtree: SubtreeId, large: &mut Map<Descendants>, heap: &mut Heap) {
-        while let Some(&Total { above, znodes: count, .. }) = self.totals.get(subtree.index()) {
+        while let Some(&Total { above, usage }) = self.totals.get(subtree.index()) {
+            let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
-                _ if count < LARGE => _ = large.remove(heap, &subtree),
+                _ if !usage.is_large() => _ = large.remove(heap, &subtree),
                 // The ancestors are up to date: an earlier call has updated them, or the changes cancel out.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
@@ -118,7 +150,8 @@ impl Subtrees {
     #[inline]
     pub(super) fn resize(&mut self, view: &View, path: &str, before: usize, after: usize) {
         if before != after {
-            self.shift(view, path, 0, after as i64 - before as i64);
+            let bytes = (after as u64).wrapping_sub(before as u64);
+            self.shift(view, path, Usage { bytes, ..Usage::default() });
         }
     }
 
@@ -126,33 +159,30 @@ impl Subtrees {
     pub(super) fn usage(&self, view: &View, path: &str) -> Usage {
         let Some(znode) = view.znode(path) else { return Usage::default() };
         let below = self.totals.get(znode.children.subtree().index()).copied().unwrap_or_default();
-        Usage { znodes: 1 + below.znodes, bytes: below.bytes.wrapping_add(znode.data_len() as u64) }
+        below.usage.plus(Usage::of_znode(path, znode.data_len()))
     }
 
     /// Restores the totals of the older state `was`. Visits only the znodes near those that have changed since.
     pub(super) fn rewind(&mut self, head: &View, was: &View) {
         let (gone, back) = head.nodes.differences(&was.nodes);
-        let bytes = |znode: &Znode| znode.data_len() as i64;
+        let usage = |znode: &Znode| Usage::of_znode(znode.path(), znode.data_len());
         for znode in gone {
-            self.shift(head, znode.path(), -1, -bytes(znode));
+            self.shift(head, znode.path(), usage(znode).negated());
         }
         // A total that was reused for another znode is empty now, but has that znode's link.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }
         for znode in back {
-            self.shift(was, znode.path(), 1, bytes(znode));
+            self.shift(was, znode.path(), usage(znode));
         }
-        let unused = self.totals.iter().enumerate().filter(|(_, total)| total.znodes == 0);
+        let unused = self.totals.iter().enumerate().filter(|(_, total)| total.usage.znodes == 0);
         self.unused = unused.map(|(index, _)| SubtreeId::at(index)).collect();
     }
 
     /// Changes the totals of all ancestors of `path`, but not the copies in the view.
-    fn shift(&mut self, view: &View, path: &str, znodes: i32, bytes: i64) {
-        self.update(subtree_around(view, path), |_, total| {
-            total.znodes = total.znodes.wrapping_add_signed(znodes);
-            total.bytes = total.bytes.wrapping_add_signed(bytes);
-        });
+    fn shift(&mut self, view: &View, path: &str, change: Usage) {
+        self.update(subtree_around(view, path), |_, total| total.usage = total.usage.plus(change));
     }
 
     /// Passes the total of `subtree` and all totals above it to `change`.

@@ -38,15 +38,18 @@ fn events(changes: &[Change]) -> Vec<String> {
 /// Recomputes the total of every subtree from the znodes, and checks that it matches.
 fn check_totals(tree: &Tree) {
     let mut totals: BTreeMap<&str, (u32, u64)> = BTreeMap::new();
+    let mut weights: BTreeMap<&str, u64> = BTreeMap::new();
     for znode in tree.view().iter().filter(|znode| &**znode.path() != "/") {
         let path: &str = znode.path();
         for end in path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]) {
             let total = totals.entry(&path[..end]).or_default();
             *total = (total.0 + 1, total.1 + znode.data_len() as u64);
+            *weights.entry(&path[..end]).or_default() +=
+                if end < path.len() { super::subtrees::weight(path) } else { 0 };
         }
     }
     assert_eq!(tree.subtrees.len(), totals.values().filter(|(znodes, _)| *znodes > 1).count(), "totals in use");
-    let large = totals.iter().filter(|(_, (znodes, _))| *znodes > super::subtrees::LARGE);
+    let large = totals.iter().filter(|(path, _)| weights[**path] >= u64::from(super::subtrees::LARGE));
     assert_eq!(tree.view().large.len(), large.clone().count(), "large subtrees");
     for (path, (znodes, _)) in large {
         assert_eq!(tree.view().all_children_number(path), *znodes as usize - 1, "count of {path}");

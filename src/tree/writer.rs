@@ -375,7 +375,7 @@ impl Tree {
         let znode = Znode::new(path.clone(), data, acl, stat, &self.options.node_options());
         let stat = znode.stat();
         assert!(!self.add(znode), "creating {path} replaced an existing znode");
-        self.count_child(&parent_path, subtree, is_first, stat.data_length as u64);
+        self.count_child(&parent_path, subtree, is_first, Usage::of_znode(&path, stat.data_length as usize));
 
         if let Some(subject) = quota_subject(&parent_path) {
             match name {
@@ -526,7 +526,7 @@ impl Tree {
         assert!(znode.children.is_empty(), "cannot remove {path}: it has children");
         head.digest = head.digest.wrapping_sub(znode.digest());
         head.data_size -= size_of_znode(znode);
-        self.subtrees.remove(subtree, znode.data_len());
+        self.subtrees.remove(subtree, Usage::of_znode(path, znode.data_len()));
         let acl = znode.acl_id();
         match znode.kind() {
             OwnerKind::Persistent => {}
@@ -568,16 +568,16 @@ impl Tree {
         let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent_path) else { return };
         let is_first = parent.children.list(&mut self.heap, path.clone(), || self.subtrees.open(parent_path));
         let subtree = parent.children.subtree();
-        self.count_child(parent_path, subtree, is_first, 0);
+        self.count_child(parent_path, subtree, is_first, Usage::of_znode(&path, 0));
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
     }
 
-    /// Adds a new child with `bytes` of data to `subtree`, its parent's total, and to the totals above.
-    fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, bytes: u64) {
+    /// Adds a new `child` to `subtree`, its parent's total, and to the totals above.
+    fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, child: Usage) {
         if is_first {
             self.subtrees.link(&self.head, subtree, parent_path);
         }
-        self.subtrees.add(subtree, Usage { znodes: 1, bytes });
+        self.subtrees.add(subtree, child);
     }
 
     /// Replaces a znode's ACL. Returns false if the znode does not exist.

@@ -81,7 +81,13 @@ def leftovers(server):
 
 
 def authorization():
-    with standalone("zoo", KEYS | {"skipACL": "yes"}) as server:
+    with standalone("zoo", KEYS | {"admin.snapshot.enabled": "true"}) as server:
+        # Any client can change the default ACL of /, so that ACL counts only for a command that is enabled explicitly.
+        assert connect(server).ask(Op.SET_ACL, set_acl_body("/", [(ALL, "digest", digest("eve:pw"))], -1))[1] == 0
+        eve = {"Authorization": "digest eve:pw"}
+        assert command(server, "snapshot", headers=eve).status == 200
+        assert command(server, "restore", "POST", headers=eve, body=b"").status == 403
+    with standalone("zoo", KEYS | {"skipACL": "yes", "admin.snapshot.enabled": "true", "admin.restore.enabled": "true"}) as server:
         body, _ = snapshot(server)
         client = connect(server)
 

@@ -9,6 +9,7 @@ use crate::admin::command::Command;
 use crate::http::console::has_known_host;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, is_proxied};
+use crate::http::options::Access;
 use crate::pipeline::{acl, auth};
 use crate::server::Observation;
 use crate::server::audit::AdminRecorder;
@@ -35,7 +36,9 @@ pub(super) async fn authorize(
     command: Command,
     headers: &HeaderMap,
 ) -> reply::Result<AdminRecorder> {
-    let options = context.options.commands.auth.clone();
+    let commands = &context.options.commands;
+    let access = if command == Command::Restore { commands.restore } else { commands.snapshot };
+    let options = commands.auth.clone();
     let identities = identities(context, headers, peer);
     let presented = identities.as_deref().unwrap_or_default();
     let audit =
@@ -44,7 +47,11 @@ pub(super) async fn authorize(
         check_serving(command, &observation)?;
         let (identities, tree) = (identities?, &observation.version);
         let root = tree.znode("/").map(|root| tree.acl(root.acl_id()));
-        let is_allowed = root.is_some_and(|root| acl::grants_all_by_name(root, &identities, &options));
+        let is_allowed = match access {
+            Access::RootAcl => root.is_some_and(|root| acl::grants_all_by_name(root, &identities, &options)),
+            // The handler of a disabled command tells the super user that it is disabled.
+            Access::SuperUser | Access::Nobody => identities.iter().any(|id| id.scheme == "super"),
+        };
         if is_allowed { Ok(()) } else { Err(Refusal::NotAuthorized) }
     };
     let result = context.observe(Word::Isro, check).await?;

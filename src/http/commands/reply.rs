@@ -49,9 +49,9 @@ impl Refusal {
             ),
             Self::NotAuthorized => (
                 StatusCode::FORBIDDEN,
-                "Not authorized: log in as the super user (DigestAuthenticationProvider.superDigest), or give this \
-                 identity its own entry with all permissions in the ACL of /, as in `setAcl / digest:USER:HASH:cdrwa`. \
-                 Neither world:anyone nor skipACL grants access",
+                "Not authorized: log in as the super user (DigestAuthenticationProvider.superDigest). Or set \
+                 admin.snapshot.enabled=true or admin.restore.enabled=true, and give this identity its own entry with \
+                 all permissions in the ACL of /. Neither world:anyone nor skipACL grants access",
             ),
         };
         refusal(status, name, error)

@@ -18,6 +18,7 @@ use crate::admin::figures::{Counter, Measure};
 use crate::admin::json::fields;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request};
+use crate::http::options::Access;
 use crate::rt::clock;
 use crate::server::audit::AdminRecorder;
 
@@ -28,7 +29,7 @@ const PIECES_MAX: usize = 16;
 
 pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, audit: AdminRecorder) -> reply::Result {
     let options = &context.options.commands;
-    if !options.is_restore_enabled {
+    if options.restore == Access::Nobody {
         let error = "The command is disabled by admin.restore.enabled=false";
         return Ok(reply::refusal(StatusCode::SERVICE_UNAVAILABLE, COMMAND.name(), error));
     }

@@ -22,6 +22,7 @@ use crate::admin::figures::Counter;
 use crate::admin::json::Fields;
 use crate::http::context::Context;
 use crate::http::exchange::{Body, Peer, Request, Response, WithHeader, parameter};
+use crate::http::options::Access;
 use crate::rt::clock;
 use crate::server::audit::AdminRecorder;
 use crate::server::backup::Backup;
@@ -33,7 +34,7 @@ const SLICES_MAX: usize = 4;
 
 pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, audit: AdminRecorder) -> reply::Result {
     let options = &context.options.commands;
-    if !options.is_snapshot_enabled {
+    if options.snapshot == Access::Nobody {
         let error = "The command is disabled by admin.snapshot.enabled=false";
         return Ok(reply::refusal(StatusCode::SERVICE_UNAVAILABLE, COMMAND.name(), error));
     }

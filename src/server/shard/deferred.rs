@@ -33,6 +33,9 @@ pub(super) struct Block {
     /// Each event's place in `frames`, and its position in `acls` unless everyone may see it.
     events: Vec<(Range<usize>, Option<usize>)>,
     acls: Vec<Arc<AclEntry>>,
+    /// The size of `frames` and `events`.
+    own_bytes: usize,
+    /// `own_bytes` plus the ACLs that no earlier block holds.
     bytes: usize,
     load: Rc<Load>,
 }
@@ -53,11 +56,11 @@ impl Block {
             events.push((start..frames.len(), acl));
         }
         frames.shrink_to_fit();
-        // Do not count the ACLs: they belong to the tree. If each block counted them, one long ACL could exceed the
-        // memory limit and disconnect all watchers of its znode.
-        let bytes = frames.len() + size_of_val(events.as_slice());
-        load.book(0, bytes);
-        Rc::new(Self { frames, events, acls, bytes, load })
+        let own_bytes = frames.len() + size_of_val(events.as_slice());
+        load.book(0, own_bytes);
+        // The block may outlive the tree's references to its ACLs, so they must count too.
+        let bytes = own_bytes + acls.iter().map(|acl| load.hold_acl(acl)).sum::<usize>();
+        Rc::new(Self { frames, events, acls, own_bytes, bytes, load })
     }
 
     /// The memory that the block keeps in use.
@@ -68,7 +71,8 @@ impl Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        self.load.book(self.bytes, 0);
+        self.load.book(self.own_bytes, 0);
+        self.acls.iter().for_each(|acl| self.load.release_acl(acl));
     }
 }
 
@@ -274,6 +278,20 @@ mod tests {
             assert_eq!(deferred.as_ref().expect("deferred").pinned, bytes);
             assert!(drain(deferred, out, &[]).0 == expected);
         }
+        assert_eq!(load.held.get(), 0);
+    }
+
+    #[test]
+    fn each_acl_of_unsent_events_counts_once() {
+        let load = Rc::new(Load::new(usize::MAX, 1, Arc::default()));
+        let entries: Vec<_> = (0..1000).map(|number| Acl { perms: Perms::READ, id: user(number) }).collect();
+        let change = change(0, AclList::from_entries(entries.iter()));
+        let len = change.acl.list.as_bytes().len();
+        let (first, second) = (Block::new(&[&change], load.clone()), Block::new(&[&change], load.clone()));
+        assert!((len..2 * len).contains(&load.held.get()) && first.bytes() > len && second.bytes() < len);
+        drop(first);
+        assert!(load.held.get() > len, "the second block still holds the ACL");
+        drop(second);
         assert_eq!(load.held.get(), 0);
     }
 

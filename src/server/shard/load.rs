@@ -1,8 +1,11 @@
 //! The memory that all connections of a shard occupy together.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::tree::AclEntry;
 
 /// Bytes buffered by all connections of a shard.
 #[derive(Debug)]
@@ -17,6 +20,8 @@ pub(super) struct Load {
     /// Bytes of requests in the buffers of closed connections, until their tasks free them. They are not included in
     /// `held`.
     pub(super) unfreed: Cell<usize>,
+    /// The number of holders of each ACL that unsent events keep in memory, by the ACL's address.
+    acl_holders: RefCell<BTreeMap<usize, usize>>,
     held_max: usize,
     /// The sum of `held` over all shards, and its limit.
     held_by_all: Arc<AtomicUsize>,
@@ -33,6 +38,7 @@ impl Load {
             abandoned_multi_bytes: Cell::new(0),
             held: Cell::new(0),
             unfreed: Cell::new(0),
+            acl_holders: RefCell::default(),
             held_max,
             held_by_all,
             held_by_all_max,
@@ -56,10 +62,37 @@ impl Load {
         self.unfreed.get() > self.held_max / 16
     }
 
+    /// Records that unsent events keep `acl` in memory. It counts once, however many events refer to it. Returns the
+    /// bytes that were added to the load.
+    pub(super) fn hold_acl(&self, acl: &Arc<AclEntry>) -> usize {
+        let mut all = self.acl_holders.borrow_mut();
+        let holders = all.entry(Arc::as_ptr(acl).addr()).or_default();
+        *holders += 1;
+        let bytes = if *holders == 1 { acl_bytes(acl) } else { 0 };
+        self.book(0, bytes);
+        bytes
+    }
+
+    /// Undoes one call of [`Self::hold_acl`].
+    pub(super) fn release_acl(&self, acl: &Arc<AclEntry>) {
+        let (mut all, address) = (self.acl_holders.borrow_mut(), Arc::as_ptr(acl).addr());
+        let holders = all.get_mut(&address).expect("only a held ACL is released");
+        *holders -= 1;
+        if *holders == 0 {
+            all.remove(&address);
+            self.book(acl_bytes(acl), 0);
+        }
+    }
+
     /// Records that a connection's backlog changed from `before` to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
         // The total may wrap around, but only briefly.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
+}
+
+/// The approximate memory of an ACL, without its index.
+fn acl_bytes(acl: &AclEntry) -> usize {
+    size_of::<AclEntry>() + acl.list.as_bytes().len()
 }

@@ -70,6 +70,22 @@ fn each_version_has_the_counts_of_its_large_subtrees() {
 }
 
 #[test]
+fn a_few_znodes_with_long_paths_are_a_large_subtree() {
+    let mut tree = Tree::new(OPTIONS);
+    add(&mut tree, "/a", b"");
+    let paths: Vec<_> = (0..3).map(|number| format!("/a/{number}{}", "x".repeat(400_000))).collect();
+    paths.iter().for_each(|path| add(&mut tree, path, b""));
+    let version = tree.create_version();
+    assert_eq!(large(&version), [3].into());
+    delete(&mut tree, &paths[0]);
+    assert_eq!(large(tree.view()), [].into());
+    tree.rewind(&version);
+    check_totals(&tree);
+    add(&mut tree, "/a/b", b"");
+    assert_eq!(large(tree.view()), [4].into());
+}
+
+#[test]
 fn large_counts_are_right_after_a_multi() {
     let mut tree = grown();
     let adding = |path| SubTxn { op: OpCode::CREATE2, txn: create(path, b"", CreateKind::Persistent, -1) };
