@@ -62,7 +62,9 @@ const MIDDLE: &[u64] = &[
 ];
 
 /// These seeds run with their ordinary plan. Add new ones here.
-const LATER: &[u64] = &[];
+const LATER: &[u64] = &[
+    3065, // A member exited because its disk was too full for a truncation.
+];
 
 pub fn seeds() -> impl Iterator<Item = u64> {
     EARLY.iter().chain(MIDDLE).chain(LATER).copied()

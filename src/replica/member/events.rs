@@ -134,7 +134,7 @@ fn handle_truncate_impossible(role: &Role, cx: &mut Context<'_>) -> Step {
     let requester = cx.disk.complete_truncation(None);
     cx.core.snapshots_mut().cancel();
     if let (Requester::LatestRole, Role::Following(following)) = (requester, role) {
-        return Err(following.request_snapshot(cx, "the log does not reach back to the leader's truncation point"));
+        return Err(following.request_snapshot(cx, "the log cannot be truncated as the leader requires"));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 use super::LogCore;
 use super::interface::{Options, Report};
 use super::kept::set_aside;
-use super::new_segment::{begin_segment, unused_sequence};
+use super::new_segment::{Rewritten, begin_segment, unused_sequence};
 use crate::ids::Zxid;
 use crate::storage::blocking::remove_if_present;
 use crate::storage::disk::{Disk, DiskError};
@@ -33,7 +33,7 @@ impl LogCore {
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
-            Replaced::By(log) => {
+            Rewritten::To(log) => {
                 let had_kept = !self.kept.files.is_empty();
                 self.reopen(disk, &log)?;
                 self.room.reset();
@@ -43,15 +43,9 @@ impl LogCore {
                 self.reports.push_back(Report::Installed { zxid });
                 Ok(())
             }
-            Replaced::NoRoom(error) => {
-                // The old log is intact and only needs to be reopened.
+            Rewritten::NoRoom(error) => {
                 remove_if_present(disk, &installed_name(zxid))?;
-                let from = self.segments.in_use.last().map_or(self.frames.end.zxid, |&(_, base)| base);
-                let mut log = UnrepairedLog::reread(disk, from)?;
-                if log.tail.log_id.is_none() {
-                    (log.tail.log_id, log.tail.end) = (Some(self.log_id), self.frames.end);
-                }
-                self.reopen(disk, &log)?;
+                self.reopen_unchanged(disk)?;
                 self.reports.push_back(Report::InstallFailed { zxid, error: error.into() });
                 Ok(())
             }
@@ -59,23 +53,15 @@ impl LogCore {
     }
 }
 
-/// The result of replacing a log.
-enum Replaced {
-    /// The new log.
-    By(Box<UnrepairedLog>),
-    /// The disk is full. The old log is unchanged.
-    NoRoom(DiskError),
-}
-
 /// Starts the log `log_id` after the snapshot of `zxid` and makes all earlier files obsolete. The snapshot must be
 /// durable under its [`installed_name`], and no I/O may be in flight.
 ///
 /// # Errors
 /// If a disk operation fails. The next start then finds either the whole old state, or the snapshot and the new log.
-fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> Result<Replaced, StorageError> {
+fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> Result<Rewritten, StorageError> {
     let sequence = unused_sequence(disk)?;
     match begin_segment(disk, sequence, options, log_id, Position::start(log_id, zxid), None) {
-        Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Replaced::NoRoom(error)),
+        Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
         begun => begun?,
     }
     // From here on only the snapshot and the new log are valid. The next steps can run out of space, even for directory
@@ -89,5 +75,5 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
     // Rename last, because a snapshot of the old log may have had the same name.
     disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
     disk.sync_directory()?;
-    Ok(Replaced::By(Box::new(UnrepairedLog::reread(disk, zxid)?)))
+    Ok(Rewritten::To(Box::new(UnrepairedLog::reread(disk, zxid)?)))
 }

@@ -195,8 +195,8 @@ pub enum Report {
         /// The last record that is left.
         through: Zxid,
     },
-    /// The log cannot be truncated, because the history before that point is not available. Nothing was changed. The
-    /// server needs a snapshot from the leader, as if it were empty.
+    /// The log cannot be truncated, because the history before that point is not available or the disk is full. The
+    /// log is unchanged. The server needs a snapshot from the leader, as if it were empty.
     TruncateImpossible {
         /// The requested truncation point.
         to: Zxid,

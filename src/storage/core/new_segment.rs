@@ -15,6 +15,15 @@ use crate::storage::log::batch::base_frame;
 use crate::storage::log::format::{
     NEW_NAME, Position, SEGMENT_HEADER_LEN, SegmentHeader, segment_name, segment_sequence,
 };
+use crate::storage::unrepaired::UnrepairedLog;
+
+/// The result of truncating or replacing a log.
+pub(super) enum Rewritten {
+    /// The new log.
+    To(Box<UnrepairedLog>),
+    /// The disk is full. The old log is unchanged.
+    NoRoom(DiskError),
+}
 
 /// A sequence number above that of every segment file. It is also above 1, which distinguishes a replacement log from
 /// one that started in an empty directory.

@@ -77,6 +77,16 @@ impl LogCore {
         Ok(())
     }
 
+    /// Reopens the old log after a rewrite has failed for lack of space.
+    pub(super) fn reopen_unchanged(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        let from = self.segments.in_use.last().map_or(self.frames.end.zxid, |&(_, base)| base);
+        let mut log = UnrepairedLog::reread(disk, from)?;
+        if log.tail.log_id.is_none() {
+            (log.tail.log_id, log.tail.end) = (Some(self.log_id), self.frames.end);
+        }
+        self.reopen(disk, &log)
+    }
+
     /// Reopens the directory after [`Self::close_for_rewrite`]. Pending commands and reports carry over.
     pub(super) fn reopen(&mut self, disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<(), StorageError> {
         let fresh = Self::open(disk, self.options.clone(), log, self.log_id)?;

@@ -602,18 +602,24 @@ fn a_power_cut_within_a_cut_leaves_the_log_whole_or_cut() {
     assert!(outcomes.iter().all(|count| *count > 40), "{outcomes:?}");
 }
 
-/// ZOOKEEPER-3701: a server must stop if a truncation fails.
+/// ZOOKEEPER-3701: a server must not continue as if a failed truncation had succeeded.
 #[test]
-fn a_cut_without_room_is_the_last_word_and_leaves_the_log_whole() {
+fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
     // The truncation frees the prepared segment to create a new one. Here the freed space is not enough.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
-    assert!(matches!(failed, Report::Failed(StorageError::Disk(DiskError::Full { .. }))), "{failed:?}");
-    assert!(rig.core.has_ended());
+    let Report::TruncateImpossible { error: StorageError::Disk(DiskError::Full { .. }), .. } = failed else {
+        panic!("{failed:?}")
+    };
     rig.check(30);
+    rig.disk.set_capacity(None);
+    rig.core.handle(Command::Tick);
+    rig.append(5);
+    rig.settle();
+    rig.check(35);
     let mut rig = Rig::over(rig.disk.restart(), options());
     rig.settle();
     rig.disk.set_capacity(Some(rig.disk.used()));

@@ -5,10 +5,10 @@
 
 use super::LogCore;
 use super::interface::{Options, Report};
-use super::new_segment::begin_segment;
+use super::new_segment::{Rewritten, begin_segment};
 use crate::ids::Zxid;
 use crate::storage::blocking::{read_range, remove_if_present};
-use crate::storage::disk::Disk;
+use crate::storage::disk::{Disk, DiskError};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{Position, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, segment_name, segment_sequence};
 use crate::storage::log::scan::{Frame, FrameCheck, check_frame};
@@ -24,10 +24,19 @@ impl LogCore {
         match plan(disk, to)? {
             Plan::Truncate(truncation) => {
                 self.close_for_rewrite(disk)?;
-                let log = truncation.perform(disk, &self.options)?;
-                self.reopen(disk, &log)?;
-                self.room.reset();
-                self.reports.push_back(Report::Truncated { through: log.tail.end.zxid });
+                match truncation.perform(disk, &self.options)? {
+                    Rewritten::To(log) => {
+                        self.reopen(disk, &log)?;
+                        self.room.reset();
+                        self.reports.push_back(Report::Truncated { through: log.tail.end.zxid });
+                    }
+                    Rewritten::NoRoom(error) => {
+                        self.reopen_unchanged(disk)?;
+                        // The preallocated segment is gone, so withdraw its space before the caller continues.
+                        self.report_room();
+                        self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
+                    }
+                }
             }
             Plan::Nothing => {
                 self.room.reset();
@@ -82,7 +91,7 @@ impl Truncation {
     ///
     /// # Errors
     /// If a disk operation fails. The log is then either truncated or unchanged.
-    fn perform(self, disk: &mut dyn Disk, options: &Options) -> Result<UnrepairedLog, StorageError> {
+    fn perform(self, disk: &mut dyn Disk, options: &Options) -> Result<Rewritten, StorageError> {
         let Self { to, log_id, sequence, surviving: Surviving { link, records } } = self;
         let mut newer: Vec<String> = Vec::new();
         for entry in disk.list()? {
@@ -92,7 +101,10 @@ impl Truncation {
             newer.iter().try_for_each(|name| remove_if_present(disk, name))?;
             disk.sync_directory()?;
         }
-        begin_segment(disk, sequence, options, log_id, link, records)?;
+        match begin_segment(disk, sequence, options, log_id, link, records) {
+            Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
+            begun => begun?,
+        }
         disk.sync_directory()?;
         // Commit point: the truncation is durable.
         for entry in disk.list()? {
@@ -101,7 +113,7 @@ impl Truncation {
             }
         }
         disk.sync_directory()?;
-        UnrepairedLog::reread(disk, link.zxid)
+        Ok(Rewritten::To(Box::new(UnrepairedLog::reread(disk, link.zxid)?)))
     }
 }
 
