@@ -64,6 +64,7 @@ const MIDDLE: &[u64] = &[
 /// These seeds run with their ordinary plan. Add new ones here.
 const LATER: &[u64] = &[
     3065, // A member exited because its disk was too full for a truncation.
+    5428, // Simulator: the history was shorter than one round trip, so a learner never caught up.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

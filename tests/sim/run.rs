@@ -188,6 +188,9 @@ fn must_join(world: &mut World) {
     if world.violation.is_some() || world.plan.install_time == 0 {
         return;
     }
+    // A learner catches up only if the leader's history holds the writes of one round trip. A real history has 64 MiB,
+    // but a simulated one may have a single record (seed 5428).
+    world.plan.link_lag = world.plan.link_lag.min(5_000);
     if !world.run_until(PROGRESS_WITHIN, |world| world.servers.iter().all(Server::is_serving)) {
         let standings: Vec<_> = world.servers.iter().map(Server::standing).collect();
         world.check(Err(format!("a server does not join while clients write: {standings:?}")));
