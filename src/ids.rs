@@ -67,7 +67,7 @@ pub struct Epoch(pub u32);
 
 impl Epoch {
     /// The largest epoch increase accepted from an unauthenticated peer. The epoch grows by one each time a quorum
-    /// elects a leader, so a real jump of this size would take as many failed leaders. A larger jump means a disk from
+    /// elects a leader, so a real jump of this size would require 65,536 elections. A larger jump means a disk from
     /// another ensemble, or an attack. Accepting such jumps could use up the epochs, because they never decrease and
     /// there are only 2^31 of them.
     pub const LEAP_MAX: u32 = 1 << 16;
@@ -82,10 +82,10 @@ impl Epoch {
 /// yet, the leader chooses one, and the members save it with their data. Apache ZooKeeper has no such id. 0 means
 /// unknown.
 ///
-/// If that leader has no data either, it starts a new history. The id then holds the byte `0xe5`, the time in units of
-/// 16 ms (38 bits) and 18 random bits. A history that begins with the admin command `restore` has the byte `0xe6`, 48
-/// bits of the file's hash, and a count of the file's restores. All other ids are random. Only the first kind shows when
-/// the history began.
+/// There are three kinds of id. A leader with an empty tree starts a new history, whose id holds the byte `0xe5`, the
+/// time in units of 16 ms (38 bits) and 18 random bits. A history that begins with the admin command `restore` has an
+/// id with the byte `0xe6`, 48 bits of the file's hash, and a count of the file's restores. All other ids are random.
+/// Only the first kind shows when the history began.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -106,16 +106,17 @@ impl HistoryId {
 
     /// An id for a history that already has data.
     pub const fn of_existing_data(random: u64) -> Self {
-        // The set lowest bit keeps the id from being `UNKNOWN`. The clear highest bit rules out `BEGINNING_TAG`.
+        // Set the lowest bit, so the id is never `UNKNOWN`. Clear the highest, so it never starts with `BEGINNING_TAG`.
         Self(random >> 1 | 1)
     }
 
-    /// The id after a member with this id is restored from the file with `hash`. Members choose the same id without
-    /// communicating.
+    /// The new history id of a member that has this id and is restored from the snapshot file with `hash`. All members
+    /// compute the same id without communicating.
     ///
-    /// If this history began with the same file and `has_changed` since, the id must change. Otherwise the member would
-    /// get those changes back from its leader. If nothing has changed, the member may be the last one to be restored,
-    /// and keeps the id of the others.
+    /// The same file may be restored twice. If this history began with that file and the tree `has_changed` since, the
+    /// id must change. Otherwise the member would get those changes back from its leader. If the tree has not changed,
+    /// the id stays the same. The member may then be the last one to be restored, and must keep the id that the others
+    /// already have.
     #[must_use]
     pub const fn after_restore(self, hash: u64, has_changed: bool) -> Self {
         let first = Self::RESTORED_TAG << 56 | hash >> 16 << 8;

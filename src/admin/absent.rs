@@ -1,10 +1,10 @@
 //! Apache metrics for components that this server does not have. Dashboards and checks expect the names, so they are
 //! reported as zero.
 
-/// Gauges.
+/// Apache's gauges that this server always reports as zero.
 pub(super) const GAUGES: &[&str] = &["non_mtls_local_conn_count", "non_mtls_remote_conn_count"];
 
-/// Counters.
+/// Apache's counters that this server always reports as zero.
 pub(super) const COUNTERS: &[&str] = &[
     "add_dead_watcher_stall_time",
     "dead_watchers_cleared",
@@ -22,7 +22,7 @@ pub(super) const COUNTERS: &[&str] = &[
     "throttled_ops",
 ];
 
-/// Summaries without percentiles.
+/// Apache's summaries without percentiles that this server always reports as zero.
 pub(super) const SUMMARIES: &[&str] = &[
     "commit_commit_proc_req_queued",
     "commit_process_time",
@@ -43,7 +43,7 @@ pub(super) const SUMMARIES: &[&str] = &[
     "write_commit_proc_req_queued",
 ];
 
-/// Summaries with percentiles.
+/// Apache's summaries with percentiles that this server always reports as zero.
 pub(super) const LATENCIES: &[&str] = &[
     "dead_watchers_cleaner_latency",
     "jvm_pause_time_ms",

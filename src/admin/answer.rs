@@ -21,19 +21,19 @@ use crate::wire::op::OpCode;
 /// The expensive parts of a [`Status`] that a command uses. `server`, `about` and `trace_mask` are always required.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// `connections`.
+    /// Whether the command uses `Status::connections`.
     pub connections: bool,
-    /// `sessions`.
+    /// Whether the command uses `Status::sessions`.
     pub sessions: bool,
-    /// `watches`.
+    /// Whether the command uses `Status::watches`.
     pub watches: bool,
-    /// `monitor`.
+    /// Whether the command uses `Status::monitor`.
     pub monitor: bool,
-    /// `data_dir_bytes` and `log_dir_bytes`.
+    /// Whether the command uses `Status::data_dir_bytes` and `Status::log_dir_bytes`.
     pub dir_bytes: bool,
-    /// `memory`.
+    /// Whether the command uses `Status::memory`.
     pub memory: bool,
-    /// `digests`.
+    /// Whether the command uses `Status::digests`.
     pub digests: bool,
 }
 
@@ -260,7 +260,7 @@ fn dump(out: &mut String, status: &Status) {
     let sessions = &status.sessions;
     out.push_str("SessionTracker dump:\n");
     if let Some(learner) = status.ensemble.as_ref().filter(|ensemble| ensemble.leader.is_none()) {
-        // Only the leader tracks session expiry.
+        // Only the leader tracks session expiry, so a learner lists the sessions with their timeouts instead.
         put(out, format_args!("Global Sessions({}):\n", learner.global_sessions.len()));
         for (session, timeout_ms) in &learner.global_sessions {
             put(out, format_args!("{session}\t{timeout_ms}ms\n"));
@@ -300,7 +300,7 @@ fn envi(out: &mut String, status: &Status) {
     if let Some(name) = &environment.host_name {
         line(out, "host.name=", name);
     }
-    // Tools look for these lines. Java prints the same for a property that it does not have.
+    // Tools expect the `java.*` lines even without a JVM. Apache also prints `<NA>` for a property that is not set.
     for name in ["version", "vendor", "home", "class.path", "library.path", "io.tmpdir", "compiler"] {
         put(out, format_args!("java.{name}=<NA>\n"));
     }
@@ -378,7 +378,8 @@ fn mntr(out: &mut String, status: &Status) {
     }
 }
 
-/// The lines of an ensemble member that are not in the catalog, because `/metrics` lacks them.
+/// Prints the `mntr` lines of an ensemble member that `/metrics` does not have. The other lines come from `catalog`,
+/// which both outputs share.
 fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemble: &EnsembleStatus) {
     if let Some(doing) = mode.peer_state() {
         tell("peer_state", &doing);
@@ -387,7 +388,7 @@ fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensembl
         tell("observer_master_id", &master);
     }
     if ensemble.leader.is_some() {
-        // Not an Apache metric. The closest equivalent there is a queue length.
+        // Apache has no metric for a learner's lag. Its closest equivalent is a queue length.
         for (learner, lag) in &ensemble.lags {
             tell(&format!("{learner}_learner_lag"), lag);
         }
@@ -403,7 +404,7 @@ fn metric(out: &mut String, name: &str, value: &Value<'_>) {
     }
 }
 
-/// The nine lines of a latency, in milliseconds.
+/// Prints a latency in milliseconds, as the five `mntr` lines of a summary and four percentiles.
 fn summary_with_percentiles(out: &mut String, name: &str, values: &Histogram) {
     summary(out, name, values.tally(), 1000);
     for (quantile_name, quantile) in [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)] {
@@ -412,7 +413,7 @@ fn summary_with_percentiles(out: &mut String, name: &str, values: &Histogram) {
     }
 }
 
-/// The six lines of a latency that only this server reports.
+/// Prints a latency that Apache does not have, in microseconds: its average, three percentiles, maximum and count.
 fn microseconds(out: &mut String, name: std::fmt::Arguments<'_>, values: Option<&Histogram>) {
     let tally = values.map_or_else(Tally::default, |values| *values.tally());
     put(out, format_args!("zk_{name}_avg\t{}\n", java::average(tally.sum, tally.count)));
@@ -424,7 +425,7 @@ fn microseconds(out: &mut String, name: std::fmt::Arguments<'_>, values: Option<
     put(out, format_args!("zk_{name}_cnt\t{}\n", tally.count));
 }
 
-/// The five lines of a summary, its values divided by `unit`.
+/// Prints the average, minimum, maximum, count and sum for `mntr`. All but the count are divided by `unit`.
 fn summary(out: &mut String, name: &str, tally: &Tally, unit: u64) {
     put(out, format_args!("zk_avg_{name}\t{}\n", java::average(tally.sum, tally.count.saturating_mul(unit))));
     put(out, format_args!("zk_min_{name}\t{}\n", tally.min() / unit));

@@ -16,7 +16,7 @@ static NO_LATENCIES: LazyLock<Histogram> = LazyLock::new(Histogram::default);
 
 /// One metric.
 pub(super) struct Metric<'a> {
-    /// Without `zk_`.
+    /// The metric's name, without the prefix `zk_` that `mntr` adds.
     pub(super) name: &'static str,
     pub(super) kind: Kind,
     /// One value without a key, or one value for each namespace or learner.
@@ -127,7 +127,7 @@ fn of_leader<'a>(leader: &LeaderStatus) -> [Metric<'a>; 9] {
 /// The metrics that exist as long as the process runs (`ServerMetrics`).
 pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
     let ensemble = status.ensemble.as_ref();
-    // Only a leader commits.
+    // Only the leader decides commits, so `commit_count` is zero on all other servers.
     let leading = ensemble.filter(|ensemble| ensemble.leader.is_some());
     let mut metrics = vec![
         Metric::counter("looking_count", ensemble.map_or(0, |ensemble| ensemble.elections)),

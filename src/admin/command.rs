@@ -75,8 +75,9 @@ commands! {
 }
 
 impl Command {
-    /// Whether the command fails with [`NOT_SERVING`] on a member without a leader. Unlike Apache, `restore` works
-    /// there: the last members of an ensemble have no leader while they wait for their restore.
+    /// Whether the command fails with [`NOT_SERVING`] on a member without a leader. Unlike in Apache, `restore` works
+    /// without a leader. When an ensemble is restored member by member, the last members have no leader while they wait
+    /// for their turn.
     pub const fn needs_serving(self) -> bool {
         !matches!(
             self,

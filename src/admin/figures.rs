@@ -16,7 +16,7 @@ names! {
         BytesReceived = "bytes_received_count",
         /// Response bytes, without pings and without the length field of each frame.
         ResponseBytes = "response_bytes",
-        /// Bytes of events, without the length field of each frame.
+        /// Bytes of watch events, without the length field of each frame.
         WatchBytes = "watch_bytes",
         /// Connections that asked for a session.
         ConnectionRequests = "connection_request_count",
@@ -32,7 +32,7 @@ names! {
         StaleSessionsExpired = "stale_sessions_expired",
         /// Requests longer than `jute.maxbuffer`.
         LargeRequestsRejected = "large_requests_rejected",
-        /// Requests of clients that were answered.
+        /// Client requests that were answered.
         Prepared = "prep_processor_request_queued",
         /// Transactions that were committed under the present leader.
         Commits = "request_commit_queued",
@@ -110,7 +110,7 @@ names! {
         StartupTxnsLoaded = "startup_txns_loaded",
         /// Transactions in one sync.
         SyncBatchSize = "sync_processor_batch_size",
-        /// Transactions that waited for the log when one was added.
+        /// The number of transactions that are already waiting for the log, sampled whenever more are appended.
         SyncQueueSize = "sync_processor_queue_size",
         /// Watches fired by one NodeCreated.
         NodeCreatedWatches = "node_created_watch_count",
@@ -134,15 +134,15 @@ names! {
         InflightDiffs = "inflight_diff_count",
         /// Like `InflightDiffs`, for SNAP.
         InflightSnaps = "inflight_snap_count",
-        /// Transactions that were waiting when a batch started.
+        /// The number of waiting transactions, sampled whenever a batch starts.
         PrepQueueSize = "prep_processor_queue_size",
-        /// Requests that a learner took from its shards in one turn.
+        /// The number of requests that a learner took from its shards in one iteration of its event loop.
         LearnerQueueSize = "learner_request_processor_queue_size",
-        /// Creating one transaction, microseconds.
+        /// The time to create one transaction, in microseconds.
         PrepTime = "prep_process_time",
-        /// Passing one transaction to the log and the learners, microseconds.
+        /// The time to pass one transaction to the log and the learners, in microseconds.
         ProposalTime = "proposal_process_time",
-        /// One transaction's share of a log write and sync, microseconds.
+        /// The duration of a log write and sync, divided by the number of its transactions, in microseconds.
         SyncProcessTime = "sync_process_time",
         /// One `restore` command, microseconds.
         RestoreTime = "restore_time",
@@ -189,13 +189,14 @@ names! {
         CommitHeard = Milestone::CommitHeard.name(),
         /// See [`Milestone::Applied`].
         Applied = Milestone::Applied.name(),
-        /// The time that a request spends in the stage `queue`.
+        /// The time from passing a request to the replica until the request's batch is sent (the stage `queue`).
         PrepQueue = "prep_processor_queue_time_ms",
         /// One write and sync of the log.
         SyncFlush = "sync_processor_queue_flush_time_ms",
-        /// The time that a request spends in the stage `publish`.
+        /// The time from a write's commit until the shard has the new version of the tree (the stage `publish`).
         WriteCommitted = "local_write_committed_time_ms",
-        /// The time that a request spends in the stage `answer`, for reads and writes together.
+        /// The time from finishing a response until it is written to the socket (the stage `answer`). It covers both
+        /// reads and writes.
         ReadFinal = "read_final_proc_time_ms",
         /// The same values as `ReadFinal`.
         WriteFinal = "write_final_proc_time_ms",
@@ -203,13 +204,15 @@ names! {
         SyncQueue = "sync_processor_queue_time_ms",
         /// From passing a transaction to the log until the replica knows that it is durable.
         SyncQueueAndFlush = "sync_processor_queue_and_flush_time_ms",
-        /// The time that the replica spends handling events in a turn in which it closes a session.
+        /// The time to prepare a session close. It is measured as the replica's event handling time in the loop
+        /// iteration that closes the session.
         CloseSessionPrep = "close_session_prep_time",
         /// A read's wait for earlier writes of its session.
         ReadCommitProc = "read_commitproc_time_ms",
         /// The same values as `Update`, on ensemble members.
         WriteCommitProc = "write_commitproc_time_ms",
-        /// The duration of the turn that commits and publishes a write from another server's client.
+        /// The time to commit and publish a write from another server's client. It is measured as the duration of the
+        /// replica's loop iteration that does this work.
         ServerWriteCommitted = "server_write_committed_time_ms",
     }
 }

@@ -7,31 +7,33 @@ use crate::ids::{ServerId, Zxid};
 /// Whether a server serves clients, or why it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It imports or recovers its data.
+    /// The server is importing or recovering its data.
     Starting,
-    /// It has no leader.
+    /// The server has no leader.
     Electing,
     /// A leader was elected, and the members synchronize their data.
     Synchronizing,
-    /// It does not join, because it would lose its data.
+    /// The server refuses to follow the leader, because the leader lacks data that this server would then lose.
     LeaderRefused,
-    /// It has no leader, and serves read-only clients.
+    /// The server has no leader, and serves only read-only clients.
     ReadOnly,
-    /// It still has its role, but holds back all responses.
+    /// The server still has its role, but its leader or its quorum has stopped responding. It therefore holds back all
+    /// responses to clients.
     LeaseExpired,
-    /// It leads with `leaderServes=no`.
+    /// The server is the leader, and accepts no clients because of `leaderServes=no`.
     LeaderOnly,
-    /// It serves clients.
+    /// The server serves clients.
     Serving,
     /// Writes and new sessions wait for the disk.
     DiskHanging,
-    /// A shard or the replica is late.
+    /// A shard thread or the replica thread is overloaded or blocked.
     Unresponsive,
     /// A shard or the replica has stopped making progress. Only this state calls for a restart.
     Stuck,
-    /// It shuts down.
+    /// The server is shutting down.
     Stopping,
-    /// It does not serve, and gives no reason. Only client ports and Apache's servers report this.
+    /// The server does not serve clients, and gives no reason. This state occurs only if the status comes from a client
+    /// port or from an Apache server.
     NotServing,
 }
 
@@ -165,7 +167,7 @@ impl Health {
         }
     }
 
-    /// An object that always has the same keys.
+    /// The health as a JSON object, which has the same keys in every state.
     pub fn to_json(&self) -> Value {
         json!({
             "live": self.state.is_live(),

@@ -1,6 +1,7 @@
 //! JSON in the layout of Jackson's pretty printer. Health checks match its lines, such as `"error" : null`.
 //!
-//! serde_json cannot print Java's floats, such as `1.0E-4`, so it only escapes the strings.
+//! This module prints JSON itself, because serde_json cannot print floats as Java does (`1.0E-4`). It uses serde_json
+//! only to escape strings.
 
 use std::fmt::{self, Display, Write};
 
@@ -43,7 +44,7 @@ impl Json {
         Self::Object(entries.into_iter().map(|(key, value)| (key.to_string(), value.into())).collect())
     }
 
-    /// Only objects add to the `indent`. An array stays on the line on which it begins.
+    /// Prints the value. Only nested objects increase `indent`, because an array stays on the line on which it begins.
     fn print(&self, out: &mut fmt::Formatter<'_>, indent: usize) -> fmt::Result {
         match self {
             Self::Null => out.write_str("null"),

@@ -7,7 +7,7 @@ use crate::latency::{Distribution, Histogram, Namespaces};
 use crate::tree::View;
 use crate::tree::quota::{StatsTrack, limits_path, stats_path};
 
-/// All metrics that have a key.
+/// All metrics that are reported per namespace or per learner.
 #[derive(Clone, Debug, Default)]
 pub struct Keyed {
     /// Bytes per read.
@@ -23,7 +23,8 @@ pub struct Keyed {
 }
 
 impl Keyed {
-    /// Adds the measurements of an earlier period. It omits learners that have left, which bounds their number.
+    /// Adds the measurements of an earlier period. Learners that have left since then are skipped, so that the map of
+    /// learners cannot grow without limit.
     pub(super) fn add_earlier(&mut self, earlier: &Self) {
         self.reads.add_earlier(&earlier.reads, Distribution::merge);
         self.writes.add_earlier(&earlier.writes, Distribution::merge);
@@ -51,7 +52,7 @@ pub struct LearnerFigures {
     pub ack_latency: Option<Histogram>,
 }
 
-/// The sums over all quotas in a namespace. As in Apache, a missing number counts as -1.
+/// The sums over all quotas in a namespace. As in Apache, a value that a quota does not set is added as -1.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaSums {
     pub(super) count_limit: i64,

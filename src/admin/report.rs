@@ -56,7 +56,7 @@ fn connection_brief(connection: &ConnectionStatus) -> Fields {
     ]
 }
 
-/// A connection without a session has Apache's initial values.
+/// The session fields of a connection. If it has no session, the fields have the initial values that Apache uses.
 fn connection_session(connection: &ConnectionStatus) -> Fields {
     let session = connection.session.as_ref();
     let latency = session.map(|session| session.latency).unwrap_or_default();
@@ -80,9 +80,10 @@ pub fn dirs(status: &Status) -> Fields {
     fields!["datadir_size" => status.data_dir_bytes, "logdir_size" => status.log_dir_bytes]
 }
 
-/// `dump`. Expiry times are on the monotonic clock, which read zero at `clock_start`.
+/// The fields of `dump`. Expiry times are printed as milliseconds since `clock_start`, the wall time at which the
+/// monotonic clock was zero.
 pub fn dump(status: &Status, clock_start: WallTime) -> Fields {
-    // Only the leader tracks session expiry.
+    // Only the leader tracks session expiry, so a learner reports no expiry times.
     let is_learner = status.ensemble.as_ref().is_some_and(|ensemble| ensemble.leader.is_none());
     let expiring = status.sessions.expiring.iter().filter(|_| !is_learner);
     fields![
@@ -182,7 +183,7 @@ pub fn server_stats(status: &Status, uptime_ms: u64) -> Fields {
         "min_latency" => server.latency.min() / 1000,
         "num_alive_client_connections" => server.connections,
         "auth_failed_count" => monitor.auth_failed,
-        // Apache counts these two only with Netty.
+        // Apache counts the next two values only with Netty, so zero is also its default output.
         "non_mtlsremote_conn_count" => 0,
         "non_mtlslocal_conn_count" => 0,
         "uptime" => uptime_ms,
@@ -252,7 +253,7 @@ pub fn zab_state(status: &Status, listen: Option<&HostPort>) -> Fields {
     if matches!(server.mode, Mode::Standalone | Mode::ReadOnly) {
         return fields!["voting" => false, "zabstate" => ""];
     }
-    // A removed server keeps following, but is in no configuration.
+    // `own` is `None` on a removed server, which keeps following but is no longer in the configuration.
     let own = membership(status).and_then(|mut membership| membership.members.remove(&id));
     let (quorum, election) = own.as_ref().map(peer_addresses).unwrap_or_default();
     fields![
@@ -282,7 +283,7 @@ fn client_address(member: &Member, listen: Option<&HostPort>) -> String {
     member.client.as_ref().or(listen).map(HostPort::java_text).unwrap_or_default()
 }
 
-/// These are the server's own addresses, so all of them count as reachable.
+/// The fields of Apache's `MultipleAddresses`. The addresses are this server's own, so all are reported as reachable.
 fn multiple_addresses(addresses: &[HostPort]) -> Fields {
     let all = Json::array(addresses.iter().map(HostPort::java_text));
     let one = addresses.first().map_or(Json::Null, |address| address.java_text().into());

@@ -22,12 +22,12 @@ pub struct Status {
     pub about: About,
     /// `cons`, `stat`, `dump`: all connections, including the one that sent the command.
     pub connections: Vec<ConnectionStatus>,
-    /// `dump`.
+    /// The sessions and their ephemeral znodes, for `dump`.
     pub sessions: SessionStatus,
     /// `wchc`, `wchp`, `wchs`: the data watches of each session. These are the watches set by getData and exists, and
     /// persistent and recursive watches. Child watches are excluded.
     pub watches: BTreeMap<SessionId, BTreeSet<String>>,
-    /// `mntr`.
+    /// The metrics for `mntr`.
     pub monitor: MonitorStatus,
     /// `srvr`, `stat`, `mntr`, `dump`: additional status of an ensemble member. `None` for a standalone server.
     pub ensemble: Option<EnsembleStatus>,
@@ -35,7 +35,7 @@ pub struct Status {
     pub data_dir_bytes: u64,
     /// `dirs`, `conf`: bytes in the log directory.
     pub log_dir_bytes: u64,
-    /// `envi`; omitted if `None`.
+    /// The memory lines of `envi`, which are omitted if this is `None`.
     pub memory: Option<MemoryStatus>,
     /// `hash`: the tree's digest at every 128th zxid, oldest first, at most the last [`DIGESTS_MAX`].
     pub digests: Vec<(Zxid, u64)>,
@@ -46,9 +46,9 @@ pub struct Status {
 /// Values that are constant while the server runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
-    /// `conf`.
+    /// The settings that `conf` prints.
     pub conf: ConfStatus,
-    /// `envi`.
+    /// The environment that `envi` prints.
     pub environment: EnvironmentStatus,
 }
 
@@ -329,7 +329,8 @@ pub struct MonitorStatus {
     pub operations: Operations,
     /// Latencies by stage, merged across threads.
     pub stages: Stages,
-    /// The values that `srst` has removed from the four fields above. `None` if it has never run.
+    /// The measurements that `srst` has cleared from `figures`, `keyed`, `operations` and `stages`. `None` if `srst`
+    /// has never run.
     pub before_reset: Option<Arc<Recorded>>,
     /// Ephemeral znodes.
     pub ephemerals: u64,
@@ -410,15 +411,15 @@ impl ResponseBytes {
 pub struct EnvironmentStatus {
     /// Name of the machine.
     pub host_name: Option<String>,
-    /// `Linux`.
+    /// The name of the operating system, such as `Linux`.
     pub os_name: Option<String>,
-    /// As Java names it: `amd64`, `aarch64`.
+    /// The CPU architecture as Java names it, such as `amd64` or `aarch64`.
     pub os_arch: Option<String>,
     /// The kernel's release.
     pub os_version: Option<String>,
     /// The server's user.
     pub user_name: Option<String>,
-    /// That user's home.
+    /// The home directory of the server's user.
     pub user_home: Option<String>,
     /// The server's working directory at startup.
     pub user_dir: Option<String>,

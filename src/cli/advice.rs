@@ -18,7 +18,7 @@ use crate::storage::disk::DiskError;
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
     let (code, place, advice) = match error {
         StartError::Bind(error) => (EXIT_FAILED, None, Some(bind(error).to_owned())),
-        // These errors already include the folder.
+        // No location is added, because these errors already name the folder.
         StartError::Folder(error) => (EXIT_DATA, None, folder(error).map(str::to_owned)),
         StartError::Storage(error) => (EXIT_DATA, Some(folders(config)), Some(storage(error, config))),
         StartError::Executor(_) | StartError::Thread(_) => (EXIT_FAILED, None, None),
@@ -68,7 +68,7 @@ fn folder(error: &OpenError) -> Option<&'static str> {
             _ => "check that the server's user can read and write the folder, and check the kernel log (dmesg)",
         }),
         OpenError::Rotten { .. } => Some("replace the disk, or set another dataDir (and dataLogDir)"),
-        // These errors already include advice.
+        // No advice is added, because the messages of these errors already include it.
         OpenError::Uring(_) | OpenError::Misplaced { .. } => None,
     }
 }

@@ -9,7 +9,8 @@ use crate::rt::clock;
 use crate::rt::faulty::Fault;
 use crate::server::options::Options;
 
-/// Injects disk faults for tests of whole processes: `write:N`, `sync:N`, `full:N` or `panic:N`.
+/// The environment variable with which tests inject disk faults into a server process. Its value is `write:N`,
+/// `sync:N`, `full:N` or `panic:N`.
 const FAULT_VARIABLE: &str = "ZOO_FAULT";
 
 /// Warns about unknown and ignored keys.

@@ -85,7 +85,7 @@ impl Target {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             return Ok(Self { folder: parent.to_owned(), file: Some(name) });
         }
-        // Prefer this server's data if both exist. Skip empty folders, which a refused start leaves behind.
+        // Prefer `zoo-1` to `version-2` if both have data. Skip an empty folder: a failed start can leave one behind.
         let inner = [config::folder(path), path.join(APACHE_FOLDER)].into_iter().find(|inner| has_data(inner));
         Ok(Self { folder: inner.unwrap_or_else(|| path.to_owned()), file: None })
     }

@@ -289,7 +289,7 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
         records += segment.records().count() as u64;
     }
     replay.finish(disk).map_err(|error| error.to_string())?;
-    // The snapshots may be in another folder (dataDir). Rebuilding the tree then requires the log from its beginning.
+    // Rebuilding the tree needs a snapshot or the whole log. Skip it if both are missing, as in a separate dataLogDir.
     let snapshots = dump::snapshots(disk).map_err(|error| error.to_string())?;
     let is_digest_checked = from == Zxid::ZERO || snapshots.iter().any(|&zxid| zxid >= from);
     if is_digest_checked {
@@ -302,7 +302,8 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     Ok(Judged { records, is_digest_checked, gap: None })
 }
 
-/// Checks that the newest state can be recovered from an Apache folder, whose records are not chained.
+/// Checks that the newest state can be recovered from a folder of Apache ZooKeeper. Unlike ours, its log records are
+/// not linked to the previous record.
 fn judge_apache(folder: &Path) -> Result<Judged, String> {
     let [mut snapshots, mut logs] = [ReadOnlyFolder::new(folder), ReadOnlyFolder::new(folder)];
     let (mut records, mut last, mut gap) = (0, None, None);
@@ -320,7 +321,7 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
     if apache::folder::snapshots(&mut snapshots).map_err(|error| error.to_string())?.is_empty() {
         return match gap {
             None => Ok(Judged { records, is_digest_checked: false, gap }),
-            // A member that has received a snapshot from its leader also has a gap in its log.
+            // The gap need not be damage: a member also has one after it receives a snapshot from its leader.
             Some((last, next)) => Err(format!(
                 "the transactions between {last} and {next} are missing. `zoo-server import --check ZOO_CFG` shows \
                  whether a snapshot in dataDir has them"

@@ -1,4 +1,5 @@
-//! Rate limit for log lines, per call site and per address or server.
+//! Rate limit for log lines. Lines are counted separately for each call site, and for each address or server that they
+//! name.
 //!
 //! Any client can cause the same log line many times, for example with invalid data or wrong passwords. Without a
 //! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and one more per
@@ -35,7 +36,7 @@ const SUBJECTS_MAX: usize = 32;
 /// Interval between summaries of suppressed lines.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// No client or peer can cause lines with these targets.
+/// Log targets that are exempt from the rate limit, because no client or peer can trigger their lines.
 const UNLIMITED_TARGETS: [&str; 2] = ["server", "import"];
 
 /// The tracing layer that applies the rate limit.

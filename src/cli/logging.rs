@@ -101,7 +101,8 @@ pub(super) fn complain_with(text: impl Display, fields: &[(&str, String)]) {
     WAITING.push(line.as_bytes());
 }
 
-/// Logs the number of suppressed lines, then waits until all output is written, for a limited time.
+/// Logs the number of lines that the rate limit has suppressed. Then waits, for a limited time, until all output is
+/// written.
 pub(super) fn flush() {
     if let Some(limit) = LIMIT.get() {
         limit.log_summaries();

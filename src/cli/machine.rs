@@ -25,7 +25,7 @@ pub(super) fn machine() -> Machine {
 /// The values that the four-letter command `envi` reports.
 pub(super) fn environment() -> EnvironmentStatus {
     let (user_name, user_home, user_dir) = crate::rt::process::user();
-    // Use Java's architecture names.
+    // Use Java's architecture names, so that `envi` reports the same value as Apache's server.
     let arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         other => other,

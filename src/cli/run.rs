@@ -45,8 +45,8 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     }
 }
 
-/// Makes a panic on any thread exit the process. A server that has lost a shard would accept connections and never
-/// respond. Acknowledged writes are already on disk.
+/// Makes a panic on any thread exit the process. Otherwise a server that has lost a shard thread would accept
+/// connections and never respond. Exiting loses no acknowledged writes, because they are already on disk.
 fn end_with_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = thread::current();
@@ -92,7 +92,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     warn_of_exposed_ports(&config);
     let mut http_options = config.http_options(has_ipv6());
     http_options.commands.audit = audit.as_ref().map(AuditLog::queue);
-    // Health checks need an answer while an import or the recovery runs.
+    // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
@@ -100,7 +100,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
     let mut options = server_options(&config)?;
-    // Check for a missing log first. Without its log, this server's data would look older than Apache's.
+    // This must follow `check_log`: if our log were missing, Apache's data would look newer and be imported.
     takeover::before_start(&config, &options)?;
     finish_restore(&config, &options)?;
     let staging = Staging::of(&options);
@@ -162,7 +162,7 @@ fn restart(
 ) -> Result<(Server, RestoreResult), Failure> {
     http.detach();
     if config.tree.reconfig_enabled {
-        // The members may have changed since startup.
+        // Reload the configuration, because a reconfiguration may have changed the members since startup.
         *config = configuration(args)?;
     }
     let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
@@ -226,11 +226,11 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
 /// The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP does not count as a second
 /// signal, because a closing terminal can send it twice.
 ///
-/// During an import or the recovery, a signal ends the process at once. That is safe, because both survive a crash. It
-/// still needs a handler: PID 1 of a container ignores signals without one.
+/// During an import or the recovery, a signal ends the process at once. That is safe, because both survive a crash. The
+/// handler is needed even then, because PID 1 of a container ignores signals that have no handler.
 fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<signal::Watch> {
     let exit = |code: u8| {
-        // Acknowledged writes are already on disk.
+        // Only the log lines need flushing: acknowledged writes are already on disk.
         logging::flush();
         std::process::exit(code.into())
     };

@@ -15,7 +15,7 @@ use crate::storage::image::ImageRecord;
 use crate::storage::snapshot::SnapshotInfo;
 use crate::wire::session_key::SessionKey;
 
-/// The number of the open ACL, which snapshots do not store.
+/// The number by which a znode refers to the open ACL (`world:anyone`). Snapshots do not store that ACL itself.
 const OPEN_LIST: u32 = u32::MAX;
 
 pub(super) fn run(command: &SnapshotCommand) -> ExitCode {

@@ -27,7 +27,8 @@ struct State {
     /// Stops the newest server.
     stop: Option<Box<dyn Fn() + Send>>,
     is_shutting_down: bool,
-    /// Set from the staging of a file until the server has stopped.
+    /// The channel for the result of a pending restore. It is set when the restore has staged its snapshot file, and
+    /// taken when the server has stopped.
     restore: Option<Sender<RestoreResult>>,
 }
 
@@ -64,8 +65,8 @@ impl Supervisor {
         state.stop_server();
     }
 
-    /// Call this when the server has stopped. Returns the restore that waits for a new server, unless the process is
-    /// shutting down.
+    /// Call this when the server has stopped. If it stopped for a restore, returns the channel for that restore's
+    /// result. Returns `None` if the process is shutting down.
     pub(super) fn take_restore(&self) -> Option<Sender<RestoreResult>> {
         let mut state = self.state();
         state.restore.take().filter(|_| !state.is_shutting_down)

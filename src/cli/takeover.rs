@@ -109,7 +109,7 @@ fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Whether `zoo-1` was in use and is now empty.
+/// Whether the data in `zoo-1` has been lost: the folder was in use and is now empty.
 fn has_lost_own(config: &Config, judged: &Judged) -> bool {
     judged.own.is_none() && config.storage.data_dir.join(USED).exists()
 }
@@ -216,11 +216,11 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     if let Some(own) = judged.own {
         let prepare = || {
             if epochs.is_some() {
-                // With `--use version-2`, a member may discard writes that it has acknowledged.
+                // With `--use version-2`, the import may be older than `zoo-1` and lack acknowledged writes.
                 let in_doubt = judged.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
-            // After a power cut during the import, the next start must not conclude that `zoo-1` was lost.
+            // Remove the `USED` marker, or a start after an interrupted import would report `zoo-1` as lost.
             forget_use(data_dir)
         };
         prepare().map_err(|error| folder_failed("writing a marker file", data_dir, &error))?;
@@ -245,8 +245,8 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     Ok(())
 }
 
-/// Reads Apache's state, and for a member the epochs. A member stops at a corrupted or missing record, and receives the
-/// rest from the leader.
+/// Reads Apache's data, and for an ensemble member also the epochs. For a member, reading stops at a corrupted or
+/// missing record, because the leader sends the remaining transactions later.
 fn read(
     config: &Config,
     options: &Options,
@@ -320,7 +320,7 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let Ok(name) = fs::read_to_string(folder.join(SET_ASIDE)) else { return Ok(()) };
     let name = if name.is_empty() { format!("{FOLDER}.until-now") } else { name };
-    // Rename the log's folder first: the marker file is in the snapshots' folder.
+    // Rename the snapshots' folder last. It holds the marker, which must stay until the log's folder is renamed.
     let mut parents = vec![&config.storage.data_log_dir, &config.storage.data_dir];
     parents.dedup();
     for parent in parents {
@@ -347,7 +347,7 @@ fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
 
 fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
     let config = configure::load(&Source::File(args.file.clone()), &args.settings)?;
-    // A misspelled `dataLogDir` would hide the log.
+    // Warn about unknown keys: if `dataLogDir` is misspelled, the command looks for the log in the wrong folder.
     configure::log_notices(&config);
     let options = configure::server_options(&config)?;
     Ok((config, options))
@@ -387,7 +387,8 @@ fn with_folders(
     result
 }
 
-/// An export would contain the data from before the restore, and the next start would replace the result of an import.
+/// Fails if a restore is staged but not yet installed. An export would then contain the data from before the restore.
+/// The result of an import would be replaced by the restore at the next start.
 fn check_no_restore(options: &Options) -> Result<(), Failure> {
     let Some(file) = restore::pending(options) else { return Ok(()) };
     let advice = "start the server once to complete the restore";
@@ -398,7 +399,7 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
     finish_setting_aside(config)?;
-    // Without its log, `zoo-1` would look older than it is.
+    // Check for a missing log before comparing the folders. Without its log, `zoo-1` would look older than it is.
     config::check_log(&storage.data_dir, &storage.data_log_dir, args.preferred == Some(Preferred::Apache))?;
     let apache = apache_folders(config);
     let judged = takeover::judge(options, &apache, args.preferred.is_some()).map_err(|error| failed(error, config))?;
@@ -476,7 +477,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     if !config::folder(&config.storage.data_dir).exists() {
         return Err(no_own_data(config));
     }
-    // An unmounted log must not be exported as an empty one.
+    // Check that the log exists. Otherwise an unmounted `dataLogDir` would be exported as an empty log.
     finish_setting_aside(config)?;
     config::check_log(&config.storage.data_dir, &config.storage.data_log_dir, false)?;
     let judged = takeover::judge(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
@@ -503,7 +504,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
             });
         }
     };
-    // `version-2` is up to date again.
+    // Remove the `USED` marker, because `version-2` is up to date again.
     let _ = forget_use(&config.storage.data_dir);
     say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \

@@ -71,14 +71,15 @@ impl Builder {
     }
 
     /// How long [`connect`](Self::connect) keeps retrying; 10 seconds by default. It always tries each server once,
-    /// even if that takes longer. Each attempt is limited to its share of the session timeout.
+    /// even if that takes longer. The timeout of each attempt is the session timeout divided by the number of servers.
     pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// How long a call waits for its response before it fails with `REQUEST_TIMEOUT`. By default it waits as long as
-    /// the connection lasts. The client leaves a server that is silent for two thirds of the session timeout.
+    /// How long a call waits for its response before it fails with `REQUEST_TIMEOUT`. By default a call waits as long
+    /// as the connection lasts. The client closes the connection if the server sends nothing for two thirds of the
+    /// session timeout.
     pub const fn request_timeout(mut self, timeout: Duration) -> Self {
         self.options.request_timeout = Some(timeout);
         self

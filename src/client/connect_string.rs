@@ -11,7 +11,7 @@ const PORT_DEFAULT: u16 = 2181;
 /// The servers to connect to, and the client's chroot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectString {
-    /// At least one.
+    /// The servers. The list is never empty.
     pub hosts: Vec<HostPort>,
     /// The prefix of all the client's paths; empty for none.
     pub chroot: String,

@@ -20,7 +20,8 @@ use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::watch_event::{EventType, decode_event};
 
-/// A server gets at least this long to open a session, however many servers share the session timeout.
+/// The minimum timeout of a connection attempt. The session timeout is divided among the servers, so with a long server
+/// list each attempt could otherwise be too short.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// Connects, reads and reconnects until the client reaches a final state.
@@ -218,7 +219,7 @@ impl Connection<'_> {
 
 fn handle_event(shared: &Shared, zxid: Zxid, reader: &mut Reader<'_>) -> io::Result<()> {
     let (number, _state, server_path) = decode_event(reader).map_err(invalid_data)?;
-    // A newer server may send types that this client does not know.
+    // Tolerate unknown event types, because a newer server may send them.
     let kind = EventType::from_number(number).unwrap_or(EventType::None);
     let zxid = (zxid >= Zxid::ZERO).then_some(zxid);
     let event = WatchEvent { kind, path: shared.servers.client_path(&server_path).to_owned(), zxid };
@@ -256,7 +257,7 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
         debug!(target: "client", op = %request.op, err = %header.err, "request rejected");
         Err(header.err.into())
     };
-    // The caller may have stopped waiting.
+    // Ignore a failed send: the caller may have stopped waiting.
     let _ = request.caller.send(response);
     Ok(())
 }
@@ -264,7 +265,7 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Auth responses come in order, and waiting callers own the last identities. Add `None` for the earlier ones.
+    // Auth responses arrive in order. Resent identities go first and have no waiting caller, so they get `None`.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }
@@ -297,7 +298,7 @@ fn shuffled(hosts: &[HostPort]) -> Vec<HostPort> {
     let mut chance = u64::from(since_1970.subsec_nanos()) ^ (u64::from(std::process::id()) << 32);
     let mut hosts = hosts.to_vec();
     for last in (1..hosts.len()).rev() {
-        // A step of Knuth's generator; its high bits are good enough to spread load.
+        // One step of Knuth's linear congruential generator. Its high bits are random enough to spread load.
         chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let other = usize::try_from(chance >> 33).unwrap_or(0) % (last + 1);
         hosts.swap(last, other);

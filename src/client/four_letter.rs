@@ -32,7 +32,7 @@ pub(crate) fn exchange(
     stream.write_all(request)?;
     let mut output = Vec::new();
     match stream.take(OUTPUT_LEN_MAX).read_to_end(&mut output) {
-        // A server resets the connection after its response if it has not read all of the request.
+        // Ignore a reset after the response. It only means that the server did not read the whole request.
         Err(error) if error.kind() != io::ErrorKind::ConnectionReset || output.is_empty() => Err(error),
         _ => Ok(String::from_utf8_lossy(&output).into_owned()),
     }

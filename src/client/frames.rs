@@ -15,7 +15,7 @@ const FRAME_LEN_MAX: usize = 256 << 20;
 /// The number of bytes that one read requests.
 const READ_LEN: usize = 64 << 10;
 
-/// Appends the frame of a request whose body `encode` writes.
+/// Appends one request frame. `encode` writes the request's body.
 pub(crate) fn put_request(out: &mut Vec<u8>, xid: Xid, op: OpCode, encode: impl FnOnce(&mut Vec<u8>)) {
     put_frame(out, |out| {
         RequestHeader { xid, op }.encode(out);

@@ -121,7 +121,7 @@ impl Client {
         self.shared.end(ConnectionState::Closed);
         let is_dialing = matches!(self.shared.state().activity, Activity::Dialing);
         let handle = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // A listener may drop the client on the background thread itself.
+        // A listener may drop the client on the background thread, and that thread must not join itself.
         if let Some(handle) = handle.filter(|handle| !is_dialing && handle.thread().id() != thread::current().id()) {
             let _ = handle.join();
         }

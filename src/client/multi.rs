@@ -1,4 +1,4 @@
-//! Several operations in one request: atomic writes, and reads of one state.
+//! Several operations in one request: atomic writes, and reads that all see the same state of the tree.
 
 use super::connect_string::ConnectString;
 use super::error::{Error, ErrorKind};

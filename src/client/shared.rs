@@ -226,7 +226,7 @@ impl Shared {
         let State { unsent, pending, pending_auths, .. } = &mut *state;
         unsent.clear();
         for caller in pending.drain(..).map(|request| request.caller).chain(pending_auths.drain(..).flatten()) {
-            // The caller may have stopped waiting.
+            // Ignore a failed send: the caller may have stopped waiting.
             let _ = caller.send(Err(failure.clone()));
         }
         drop(state);

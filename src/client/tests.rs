@@ -238,7 +238,7 @@ fn refused_credentials_are_the_end() {
 
 #[test]
 fn requests_without_a_server_end() {
-    // A port that was free a moment ago.
+    // Find a port on which nothing listens, by binding a free one and closing it again.
     let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
     let host = HostPort { host: "127.0.0.1".to_owned(), port };
     let (client, _events) = client(&host, "");

@@ -59,7 +59,7 @@ pub(super) enum WatchKind {
 }
 
 impl WatchKind {
-    /// In the order in which removals are reported.
+    /// All kinds of watch, in the order in which their removal events are reported.
     const ALL: [Self; 5] = [Self::Child, Self::Data, Self::Exist, Self::Persistent, Self::PersistentRecursive];
 
     fn is_selected_by(self, selector: WatcherType) -> bool {
@@ -129,7 +129,7 @@ impl Watches {
         };
         let deliver = |senders: Option<&Vec<Sender<WatchEvent>>>| {
             for sender in senders.into_iter().flatten() {
-                // The caller may have dropped its handle.
+                // Ignore a failed send: the caller may have dropped its `Watch`.
                 let _ = sender.send(event.clone());
             }
         };
@@ -137,7 +137,7 @@ impl Watches {
             deliver(self.tables[*kind as usize].remove(path).as_ref());
         }
         deliver(self.tables[WatchKind::Persistent as usize].get(path));
-        // A recursive watch reports the creation or deletion of the child instead.
+        // Recursive watches get no NodeChildrenChanged. They get the child's own NodeCreated or NodeDeleted.
         if event.kind != EventType::NodeChildrenChanged {
             for ancestor in std::iter::successors(Some(path), |path| parent(path)) {
                 deliver(self.tables[WatchKind::PersistentRecursive as usize].get(ancestor));

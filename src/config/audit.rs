@@ -11,7 +11,8 @@ use crate::server::audit::{Destination, Format, Options};
 
 const FILE_DEFAULT: &str = "zookeeper_audit.log";
 
-/// Ten times the size in Apache's example, because this server can write that many more lines per second.
+/// The default size limit of an audit log file, in KiB. It is ten times the size in Apache's example configuration,
+/// because this server can write ten times as many lines per second.
 const FILE_KIB_DEFAULT: u32 = 100 << 10;
 const BACKUPS_DEFAULT: u32 = 10;
 const QUEUE_KIB_DEFAULT: u32 = 64 << 10;

@@ -16,7 +16,8 @@ use crate::tls::{Connector, HostNames, Keys, TlsError};
 /// certificate.
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
-/// Certificates that the system trusts, on Debian, Red Hat, SUSE and Alpine. Java has its own such store.
+/// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. They take the place of Java's
+/// default trust store.
 const SYSTEM_TRUST: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

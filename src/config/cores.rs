@@ -1,24 +1,29 @@
 //! Assignment of threads to cores.
 //!
-//! With more than four cores, the replica and the log get one each. With three or four cores they share one, because
-//! separate cores would leave too few for the shards. Each remaining core runs a shard. The replica and the log get the
-//! first cores, so a larger machine has the same layout as a smaller one, with more shards added.
+//! With more than four cores, the replica thread and the log thread each get their own core. With three or four cores
+//! they share one, because separate cores would leave too few for the shards. Each remaining core runs a shard. The
+//! replica and the log get the first cores, so a larger machine has the same layout as a smaller one, with more shards
+//! added.
 //!
 //! If all disk interrupts go to one core, that core counts as the first core, and the log runs on it. This avoids a
 //! cross-core wake-up when a disk operation completes (see `rt/interrupts.rs`). On the development machine it saves 50
 //! us per unbatched write.
 //!
-//! With one core, all threads share it. With two cores, the log gets one. Shard and replica run as one thread on the
-//! other, so function calls replace wake-ups. The alternative is to run replica and log on one core and the shard on
-//! the other. On 2 virtual cores shared with the clients, the chosen layout compares with that alternative as follows:
+//! With one core, all threads share it. With two cores, the log gets one core. The shard and the replica run as one
+//! thread on the other, so they call each other directly instead of waking each other.
 //!
-//! - A single write takes 0.8 x the time.
-//! - Durable write throughput is 1.1 to 1.3 x, from 4 clients with 1 outstanding request to 32 clients with 32.
+//! The alternative for two cores is to run the replica and the log on one core, and the shard on the other. Both
+//! layouts were measured on 2 virtual cores that also ran the clients. Compared with the alternative, the chosen layout
+//! gives these results:
+//!
+//! - A single write takes 20% less time.
+//! - Durable write throughput is 10 to 30% higher. The loads ranged from 4 clients with 1 outstanding request each to
+//!   32 clients with 32 outstanding requests each.
 //! - Read throughput is the same.
 //!
-//! A second shard on the log's core (`zoo.shards=2`) lowers throughput: to 0.6 x for pipelined reads, and to 0.5 x for
-//! 256 connections with one outstanding read each. Each shard then has half the work per turn and sleeps twice as
-//! often, and sleeping is expensive in glommio.
+//! On two cores, adding a second shard on the log's core (`zoo.shards=2`) lowers throughput. Pipelined reads drop by
+//! 40%, and 256 connections with one outstanding read each drop by 50%. The reason is that each shard finds half as
+//! much work per event loop iteration, so it sleeps twice as often. Sleeping is expensive in glommio.
 
 use std::path::Path;
 
@@ -31,9 +36,9 @@ pub const SHARDS_MAX: usize = 256;
 /// With this many cores or fewer, the replica has no dedicated core and no thread spins by default.
 const SHARED_CORES_MAX: usize = 4;
 
-/// Default time, in microseconds, that a replica or log on a dedicated core polls for work before it sleeps. A
-/// cross-core wake-up costs 5 to 40 us. The default is close to that cost: a thread that spins for as long as a wake-up
-/// takes spends at most twice as much as the ideal choice between spinning and sleeping.
+/// Default time, in microseconds, that a replica or log thread on a dedicated core polls for work (spins) before it
+/// sleeps. The default is close to the cost of a cross-core wake-up, which is 5 to 40 us. With that limit, a wait costs
+/// at most twice as much as if the thread knew in advance whether to spin or to sleep.
 pub const SPIN_US_DEFAULT: u32 = 50;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
@@ -58,7 +63,7 @@ impl Machine {
 /// Where the threads run. Numbers are the kernel's, as in `taskset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cores {
-    /// One shard for each entry; a core may be named more than once.
+    /// The core of each shard. Several shards may have the same core.
     pub shards: Vec<usize>,
     /// The replica.
     pub replica: usize,
@@ -161,7 +166,7 @@ impl Cores {
             None => logs,
         };
         let free: Vec<_> = preferred.iter().copied().filter(|&core| core != replica && core != log).collect();
-        // Shards use all cores if none is free, or if there are two cores and several shards.
+        // Spread the shards over all cores if replica and log leave none free, or if two cores must run several shards.
         let is_crowded = free.is_empty() || available.len() == 2 && settings.shards.is_some_and(|shards| shards > 1);
         let mut count = free.len().max(1);
         let mut pool = if is_crowded { preferred } else { free };

@@ -12,10 +12,11 @@ use super::properties::{self, Entry};
 use super::properties_file::BYTE_ORDER_MARK;
 use super::settings::{Settings, canonical};
 
-/// Replaces hidden text. Its length does not depend on that text.
+/// Shown in place of hidden text. Its length is fixed, so that it does not reveal the length of a secret.
 const MASK: &str = "********";
 
-/// The endings of the known keys whose values are secret, in lower case. A password may be set as a path by mistake.
+/// The endings of the known keys whose values are secret, in lower case. `passwordpath` is included because an operator
+/// may put the password itself there by mistake.
 const SECRET_ENDINGS: [&str; 3] = ["password", "passwordpath", "superdigest"];
 
 /// Keys that end with a number or a name, and whose values are harmless.
@@ -59,7 +60,7 @@ fn shown(key: &str, value: &str) -> Shown {
         FAMILIES.contains(&family) && (number.parse::<u64>().is_ok() || family == "authProvider")
     });
     if !is_numbered && key != "superUser" && !keys::known_keys().any(|known| known == key) {
-        // Patterns such as `ssl.*` also match keys that this server has never seen.
+        // A key that only matches a pattern such as `ssl.*` may hold anything, so show its name but not its value.
         let is_in_pattern = !matches!(keys::effect(key), Effect::Acts | Effect::None(NoticeKind::Unknown));
         let is_name = key.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };

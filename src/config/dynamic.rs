@@ -83,7 +83,8 @@ pub(super) struct DynamicFiles {
     saved: Mutex<Saved>,
 }
 
-/// The versions in the files, and this server's line in the newest configuration that has one.
+/// The configuration versions that are saved in the files. `own` is this server's `server.N` line, from the newest
+/// configuration that lists this server.
 #[derive(Debug)]
 struct Saved {
     own: Member,
@@ -223,7 +224,7 @@ impl DynamicFiles {
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);
         let older = versions(&self.in_data_dir).into_iter().filter(|(version, _)| *version < membership.version);
         for (_, file) in older.filter(|_| !is_beside) {
-            // If this fails, the next start ignores the file, because it is older.
+            // A failure is harmless: the next start ignores this file, because a newer configuration exists.
             let _ = remove(&file);
         }
         Ok(())

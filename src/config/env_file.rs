@@ -61,13 +61,13 @@ fn is_function(words: &[Word]) -> bool {
 fn execute(words: &[Word], variables: &mut Variables, unset: &mut BTreeSet<String>) -> bool {
     let is_export = words.first().is_some_and(|word| word.text == "export");
     let words = if is_export { &words[1..] } else { words };
-    // `export NAME` changes nothing here.
+    // `export NAME` without a value is accepted, although it changes no variable.
     let understood = |word: &Word| word.is_plain && (word.assignment().is_some() || is_export && is_name(&word.text));
     if !words.iter().all(understood) {
         return false;
     }
     for (word, (name, value)) in words.iter().filter_map(|word| Some((word, word.assignment()?))) {
-        // Scripts often append to variables that may be unset, so do not report those.
+        // Do not report an unset variable that is being appended to, or an unset `*JVMFLAGS`. Both are common.
         unset.extend(word.unset.iter().filter(|unset| unset.as_str() != name && !unset.ends_with("JVMFLAGS")).cloned());
         match name.strip_suffix('+') {
             Some(name) => variables.entry(name.to_owned()).or_default().push_str(value),
@@ -181,7 +181,7 @@ impl Reader<'_> {
                 _ => word.text.push(letter),
             }
         }
-        // An unterminated quote.
+        // A word with an unterminated quote cannot be evaluated.
         word.is_plain &= quote.is_none();
         word
     }
@@ -227,7 +227,7 @@ impl Reader<'_> {
             }
         };
         if !is_name(name) || default.is_some_and(|default| default.contains(['$', '`', '"', '\'', '\\'])) {
-            // A script argument or a complex expansion.
+            // Only a shell can evaluate a script argument (`$1`) or a complex expansion.
             word.is_plain = false;
             word.text.push('$');
             return;

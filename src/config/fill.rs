@@ -13,13 +13,15 @@ use crate::time::Instant;
 use crate::zab::HistoryOptions;
 use crate::{http, pipeline, replica, server, storage, tree};
 
-/// The default is larger than Java's 50, because all clients of a failed server reconnect at once.
+/// The default length of the accept queue. It is larger than Java's 50, because all clients of a failed server
+/// reconnect at once.
 const LISTEN_BACKLOG_DEFAULT: u32 = 1024;
 
 /// The folder in `dataDir` where the admin command `snapshot` saves its file.
 const BACKUP_FOLDER: &str = "admin-snapshot";
 
-/// The server id in the session ids of a standalone server, regardless of `myid` (`ZooKeeperServer`).
+/// The server id that a standalone server encodes in its session ids. As in Apache's `ZooKeeperServer`, it does not
+/// depend on `myid`.
 const STANDALONE_SESSION_SERVER_ID: ServerId = ServerId(1);
 
 /// How long shutdown waits before it drops connections. SIGTERM must stop the server within a second.
@@ -29,14 +31,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// time out.
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
-/// Lower bound for the limit on the length of a log record. A record can be longer than its request: it adds a
-/// sequential znode's path, a header, and a stat for each part of a multi. A closeSession record lists all ephemerals
-/// of the session, although its request is short.
+/// The length limit for log records is never set below this value, because a record can be much longer than its
+/// request. A record adds a header, the path of a sequential znode, and a stat for each part of a multi. A closeSession
+/// record lists all ephemerals of the session, although its request is short.
 const RECORD_LEN_MIN: usize = 8 << 20;
 
-/// The maximum length of a transaction, in bytes. Apache's servers reject a record that is longer than `jute.maxbuffer`
-/// plus an extra allowance. By default that sum is twice `jute.maxbuffer`. A request within `jute.maxbuffer` yields
-/// such a long record only if its ACLs have many `auth` entries.
+/// The maximum length of a transaction, in bytes, chosen so that Apache's servers can read its record. They reject a
+/// record that is longer than `jute.maxbuffer` plus an extra allowance. By default that sum is twice `jute.maxbuffer`.
+/// A request within `jute.maxbuffer` yields such a long record only if its ACLs have many `auth` entries.
 fn txn_bytes_max(request_len_max: usize) -> usize {
     let apaches_max = request_len_max.saturating_add(request_len_max.max(1024));
     apaches_max.saturating_sub(pipeline::TXN_OVERHEAD_BYTES).max(pipeline::TXN_OVERHEAD_BYTES)

@@ -71,7 +71,7 @@ fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError>
         let value = words.some("the value of an option")?;
         let value = words.word(value, "the value of an option")?;
         if value.contains("${") {
-            // Java would substitute a system property.
+            // Java would replace `${...}` with a system property. Reject the value instead of using it literally.
             return Err(
                 words.error(format!("the value of {key} uses a system property (${{...}}), which is not supported"))
             );

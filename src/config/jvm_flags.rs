@@ -215,8 +215,8 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// Flags with their keys and values, in order. Quotes have no effect, because `zkServer.sh` lets the shell split the
-/// flags at whitespace.
+/// Returns the flags with their keys and values, in order. Quotes do not keep words together, because `zkServer.sh`
+/// lets the shell split the flags at every whitespace.
 fn settings(flags: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     flags.split_ascii_whitespace().filter_map(|flag| {
         let (name, value) = flag.strip_prefix("-D")?.split_once('=')?;

@@ -194,8 +194,8 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.spin",
 ];
 
-/// Security keys that are ignored. A key is not listed here if ignoring it would admit unchecked clients. Such a key
-/// either takes effect or is an error (see `load`).
+/// Security keys that this server ignores. A key must not be listed here if ignoring it would admit clients without the
+/// requested check. Such a key must either take effect or cause an error (see `load`).
 const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "fips-mode"];
 
 const NOT_BUILT: &[&str] = &[

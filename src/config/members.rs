@@ -33,8 +33,8 @@ pub(super) struct MemberLines {
 pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
-    /// Whether `clientPort` overrides the client address in this line. That is the case if the line is not in the
-    /// committed configuration, so zoo.cfg has not been updated to match it.
+    /// Whether `clientPort` in zoo.cfg overrides the client address in this line. It does if the line is not part of
+    /// the committed configuration, because zoo.cfg is only updated to match committed lines.
     pub(super) defers_to_client_port: bool,
 }
 
@@ -91,9 +91,9 @@ impl MemberLines {
         if self.proposed.is_empty() { Ok(None) } else { ensemble::parse(&self.proposed, multi_address).map(Some) }
     }
 
-    /// This server's own `server.N` line. Normally it is in the committed configuration. While the reconfiguration that
-    /// adds the server is in progress, only the proposed configuration has the line. Before that, and after the
-    /// server's removal, the line is in a comment of the dynamic file.
+    /// This server's own `server.N` line. Normally it is in the committed configuration. While a reconfiguration is
+    /// adding the server, only the proposed configuration has the line. Before the server is added and after it is
+    /// removed, the line is kept in a comment of the dynamic file.
     pub(super) fn own(&self, my_id: i64, multi_address: bool) -> Result<Option<Own>, ConfigError> {
         let key = format!("server.{my_id}");
         let find = |lines: &[MemberLine]| lines.iter().find(|line| line.key == key).cloned();
@@ -109,13 +109,14 @@ impl MemberLines {
         Ok(Some(Own { member, line, defers_to_client_port }))
     }
 
-    /// Whether `clientPort` may contradict the members, because zoo.cfg could not be updated.
+    /// Whether the committed configuration was saved in `dataDir` because zoo.cfg could not be updated. If so,
+    /// `clientPort` in zoo.cfg may be outdated and contradict this server's `server.N` line.
     pub(super) const fn is_in_data_dir(&self) -> bool {
         self.is_in_data_dir
     }
 
-    /// Where reconfigurations save the members. If the command line lists members, zoo.cfg is not used, because the two
-    /// would contradict each other at the next start.
+    /// Where reconfigurations save the members. If the command line lists members, they are not saved through zoo.cfg.
+    /// Otherwise zoo.cfg and the command line would contradict each other at the next start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),

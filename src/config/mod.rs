@@ -6,10 +6,10 @@
 //!
 //! | key | meaning | default |
 //! |---|---|---|
-//! | `zoo.shards` | number of shards | one for each core that is left |
-//! | `zoo.shard.cores` | cores of the shards, as `2-7,9` | every core that replica and log do not use; with 2 cores the replica's |
-//! | `zoo.replica.core` | core of the replica | the first; with 2 cores the second |
-//! | `zoo.log.core` | core of the log | the first with up to 4 cores, else the second |
+//! | `zoo.shards` | number of shards | one for each core that replica and log do not use |
+//! | `zoo.shard.cores` | cores of the shards, as `2-7,9` | every core that replica and log do not use; on a 2-core machine, the replica's core |
+//! | `zoo.replica.core` | core of the replica | the first core; on a 2-core machine, the second core |
+//! | `zoo.log.core` | core of the log | the first core on a machine with up to 4 cores, otherwise the second core |
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
 //! | `zoo.spin` | microseconds that replica and log look for work before they sleep | 0 with up to 4 cores, else 50 |
 //!
@@ -18,12 +18,12 @@
 //! - Old snapshots are purged unless `autopurge.purgeInterval` disables purging.
 //! - `jute.maxbuffer`, `readonlymode.enabled` and `znode.container.*` also work in the file, with or without the
 //!   `zookeeper.` prefix. Apache reads them only as Java system properties.
-//! - A setting that excludes unauthenticated clients is an error if this server cannot enforce it.
+//! - If a setting excludes unauthenticated clients and this server cannot enforce it, the server refuses to start.
 
 //!
-//! Each field of [`Config`] is a topic with one file, which holds its struct, its defaults and its checks. `load` reads
-//! the topics in Apache's order, and `fill` converts them into the options of the other modules. A new key also needs
-//! an entry in `keys` and in the configuration guide.
+//! Each field of [`Config`] covers one topic, such as sessions or storage. Each topic has its own source file with its
+//! struct, defaults and checks. `load` reads the topics in the same order as Apache's server, and `fill` converts them
+//! into the options of the other modules. A new key also needs an entry in `keys` and in the configuration guide.
 
 mod access;
 mod audit;

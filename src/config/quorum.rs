@@ -65,9 +65,10 @@ pub struct QuorumTuning {
     pub bind_tries_max: u32,
     /// `cnxTimeout`, milliseconds: how long it may take to connect to an election port.
     pub connect_timeout_ms: u32,
-    /// `quorumCnxnTimeoutMs`, or syncLimit ticks: how long a handshake at the election port may take, milliseconds.
+    /// How long a handshake at the election port may take, in milliseconds: `quorumCnxnTimeoutMs` if it is set,
+    /// otherwise `syncLimit` ticks.
     pub handshake_timeout_ms: u64,
-    /// `leaderConnectDelayDuringRetryMs`: between two attempts to connect to the leader, milliseconds.
+    /// `leaderConnectDelayDuringRetryMs`: the pause between two attempts to connect to the leader, in milliseconds.
     pub dial_pause_ms: u32,
     /// `fastleader.minNotificationInterval`, milliseconds: initial delay before votes are resent.
     pub notification_min_ms: u32,
@@ -342,7 +343,8 @@ fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result
     .at(Some(setting.place)))
 }
 
-/// Rejects the same three contradictory combinations as Apache.
+/// Rejects contradictory `quorum.auth.*` settings, such as requiring SASL without enabling it. Apache's server rejects
+/// the same three combinations.
 fn check_quorum_sasl(settings: &mut Settings) -> Result<(), ConfigError> {
     let enabled = settings.boolean("quorum.auth.enableSasl", false)?;
     let server = settings.boolean("quorum.auth.serverRequireSasl", false)?;

@@ -14,7 +14,8 @@ pub struct SessionConfig {
     pub timeout_max_ms: u32,
     /// `readonlymode.enabled`: also allows the four-letter command `isro`.
     pub read_only_mode: bool,
-    /// Whether sessions may have passwords that no client can derive. False with `zoo.sessionPasswords=apache`.
+    /// Whether session passwords may be derived from a secret key, so that no client can compute them. False with
+    /// `zoo.sessionPasswords=apache`, which derives them from the session id alone.
     pub secret_passwords: bool,
 }
 

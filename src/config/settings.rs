@@ -83,7 +83,7 @@ impl Settings {
         }
     }
 
-    /// `true` is true and everything else is false (`Boolean.parseBoolean`).
+    /// Parses a boolean like Java's `Boolean.parseBoolean`: any value other than `true` counts as false.
     pub(super) fn flag(&mut self, key: &'static str, default: bool) -> bool {
         let Some(setting) = self.text(key) else { return default };
         let value = setting.value.eq_ignore_ascii_case("true");

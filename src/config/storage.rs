@@ -123,7 +123,8 @@ impl Autopurge {
     }
 }
 
-/// The size of a log segment. Apache's files grow from `preAllocSize` up to `txnLogSizeLimitInKb`; ours do not grow.
+/// The size of a log segment. Apache's log files start at `preAllocSize` and grow up to `txnLogSizeLimitInKb`. Our
+/// segments do not grow, so they get the smaller of the two sizes.
 fn segment_bytes(settings: &mut Settings) -> u64 {
     const KIB_MIN: i64 = 64;
     const KIB_MAX: i64 = 1 << 20;

@@ -15,11 +15,11 @@
 //!
 //! Deliberate differences from `FastLeaderElection`:
 //! - The server's own vote counts at once, without passing through a queue.
-//! - The wait is skipped if all reachable voters have the same candidate ([`Options::decide_early`]). A voter counts as
-//!   reachable until the connection manager reports otherwise. The server decides only after handling all received
-//!   messages ([`Election::turn_ended`]): after a partition, votes of several rounds arrive together, and the first
-//!   ones are stale.
-//! - Votes that change nothing do not extend the wait. Requests that arrive during the wait are answered when it ends.
+//! - `finalizeWait` is skipped if all reachable voters have the same candidate ([`Options::decide_early`]). A voter
+//!   counts as reachable until the connection manager reports otherwise. The server decides only after handling all
+//!   received messages ([`Election::turn_ended`]). The reason is that after a partition, votes of several rounds arrive
+//!   together, and the first ones are stale.
+//! - Votes that change nothing do not extend `finalizeWait`. Their senders receive the outcome when the wait ends.
 //! - A peer that votes for a worse candidate in this round is sent our vote once more. It may have started looking
 //!   after our vote arrived, and would otherwise wait `minNotificationInterval` (200 ms) for it.
 //! - The round number keeps growing across configuration changes (Apache restarts at 0).
@@ -66,7 +66,8 @@ pub struct Options {
     pub finalize_wait_ms: u64,
     /// Initial delay before a vote is resent, in milliseconds (`zookeeper.fastleader.minNotificationInterval`).
     pub notification_interval_min_ms: u64,
-    /// That wait doubles up to this many milliseconds (`zookeeper.fastleader.maxNotificationInterval`).
+    /// Maximum delay before a vote is resent, in milliseconds. The delay doubles after each resend until it reaches
+    /// this value (`zookeeper.fastleader.maxNotificationInterval`).
     pub notification_interval_max_ms: u64,
     /// Whether to adopt a newer configuration from a notification (`reconfigEnabled`, ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
@@ -133,7 +134,7 @@ pub struct Election {
     text: String,
     /// A newer configuration that is proposed but not committed: quorums are needed in both.
     last_seen: Option<Arc<Membership>>,
-    /// The voters of both (`getCurrentAndNextConfigVoters`).
+    /// The voters of the committed and the proposed configuration (`getCurrentAndNextConfigVoters`).
     voters: BTreeSet<ServerId>,
     /// `None` before the first start, and while this server abstains.
     state: Option<ServerState>,
@@ -157,16 +158,17 @@ pub struct Election {
     established: BTreeMap<ServerId, Vote>,
     /// When the proposal becomes final. Set while the proposal has a quorum.
     final_at: Option<Instant>,
-    /// No reachable voter could propose a better candidate, so the proposal is final at the end of the turn.
+    /// Whether no reachable voter could propose a better candidate. If so, the proposal becomes final without
+    /// `finalizeWait`, as soon as all received messages are handled.
     is_early: bool,
     resend_at: Instant,
     interval_ms: u64,
-    /// Peers that were sent the proposal again. Each gets one reminder, or two servers with different configurations
-    /// would remind each other forever.
+    /// The peers that voted for a worse candidate and were therefore sent this server's proposal again. Each peer gets
+    /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// The servers in an older round that were already sent our proposal, each with its round. A server gets the
-    /// proposal only once per round. If it does not know this server as a voter, it stays in its round and answers.
-    /// Without the limit, the two would answer each other forever.
+    /// The peers in an older round that were already sent this server's proposal, each with its round. A peer gets the
+    /// proposal only once per round. The limit matters if the peer does not know this server as a voter: the peer then
+    /// stays in its round and answers, and the two would answer each other forever.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -283,7 +285,7 @@ impl Election {
         self.told.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
-            // The peer may still propose a better candidate.
+            // Undo an early decision: the peer is reachable again and may propose a better candidate.
             self.evaluate(now);
         }
     }
@@ -315,8 +317,8 @@ impl Election {
         }
     }
 
-    /// Call this after handling all received messages. Decides the election if the wait can be skipped, and returns
-    /// whether it did.
+    /// Call this after handling all received messages. Decides the election if `finalizeWait` can be skipped, and
+    /// returns whether it did.
     pub fn turn_ended(&mut self) -> bool {
         let is_due = self.is_early && self.final_at.is_some();
         if is_due {
@@ -346,7 +348,7 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // Retry: the candidate is a voter only in the proposed configuration, which some voters do not know.
+                // Start a new round: voters that do not know the proposed configuration reject this candidate.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -429,8 +431,8 @@ impl Election {
     }
 
     /// Whether this configuration's version is plausible enough to adopt it from a single vote. Versions are zxids and
-    /// never decrease, so a version that no leader can reach would block all reconfigurations. A server without a
-    /// history accepts any version, because it may join any ensemble.
+    /// never decrease. After adopting a version far beyond the current epoch, this server would ignore every real
+    /// reconfiguration as older. A server without a history accepts any version, because it may join any ensemble.
     fn is_version_in_reach(&self, membership: &Membership) -> bool {
         let own = u32::try_from(self.own.peer_epoch).unwrap_or(0);
         own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
@@ -478,7 +480,8 @@ impl Election {
         self.tell_all(now);
     }
 
-    /// `sendNotifications`. A server that lost its data sends its vote only to get answers. That vote never counts.
+    /// Sends this server's vote to all other voters, and counts it locally (`sendNotifications`). A vote with the zxid
+    /// `LOST` is not counted. A server that may have lost its data sends such a vote only to make the others reply.
     fn tell_all(&mut self, now: Instant) {
         let my_id = self.options.my_id;
         for to in self.voters.iter().copied().filter(|to| *to != my_id).collect::<Vec<_>>() {
@@ -491,14 +494,16 @@ impl Election {
         self.evaluate(now);
     }
 
-    /// Sends the vote that this server has now.
+    /// Queues a notification with this server's current vote for the server `to`. A server that may have lost its data
+    /// votes with the zxid `LOST`, and needs the other servers' votes in reply. A looking peer always replies to a vote
+    /// from a round older than its own. So a `LOST` vote is sent with round 0, which is older than every real round.
     fn send(&mut self, to: ServerId) {
         let vote = self.vote();
         let notification = Notification {
             state: self.state(),
             leader: vote.leader,
             zxid: vote.zxid,
-            // Send round 0 to get answers: a looking server answers only servers with an older round.
+            // A `LOST` vote claims round 0, so that looking peers see it as outdated and reply with their votes.
             election_epoch: if vote.zxid == LOST { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: NOTIFICATION_VERSION,
@@ -519,7 +524,7 @@ impl Election {
     /// Counts a voter's notification while this server is looking (the loop of `lookForLeader`).
     fn count(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         let vote = Vote::of(notification);
-        // The candidate has to be one that may lead in this configuration or the next.
+        // Count the vote only if its candidate is a voter in the committed or the proposed configuration.
         if !self.voters.contains(&notification.leader) {
             if notification.state == ServerState::Looking && notification.leader == NOBODY {
                 self.join_later_round(now, vote.election_epoch);
@@ -533,10 +538,11 @@ impl Election {
         }
     }
 
-    /// Counts the vote of an observer that the proposed configuration makes a voter. The observer stops looking as soon
-    /// as it sees a server vote for itself, and may send nothing more. If this vote did not count, the candidate would
-    /// wait forever for the observer's vote, and the observer for the candidate to lead (seed 947 of the simulator). A
-    /// voter of the committed configuration that joins as an observer does not count.
+    /// Counts the vote of an observer that the proposed configuration makes a voter. Such an observer stops looking as
+    /// soon as it sees a candidate's own vote, so its last notification may have the state `Observing`. Ignoring that
+    /// notification would cause a deadlock: the candidate waits for the observer's vote, and the observer waits for the
+    /// candidate to lead (seed 947 of the simulator). A voter of the committed configuration that joins as an observer
+    /// does not count.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if !self.membership.is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
             self.votes.insert(from, vote);
@@ -563,7 +569,7 @@ impl Election {
             && vote.election_epoch > self.round
             && !vote.is_better_than(&self.proposal, &self.membership)
         {
-            // No new round is needed: the sender will be told the outcome.
+            // Our proposal has a quorum and this vote is no better, so stay in this round and finish it.
             return;
         }
         if vote.election_epoch > self.round {
@@ -575,7 +581,7 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // The sender learns our round from our vote, but Apache drops a vote without a candidate. So pick one.
+            // Our reply needs a candidate, or an Apache sender drops it and never learns our round. So adopt one.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -635,7 +641,7 @@ impl Election {
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
-            // Store the vote without its version, as Apache does. Within one round, the leader's id is enough.
+            // Drop the format version, as Apache does, so that the comparison ignores the leader's epoch.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
             if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
@@ -653,7 +659,7 @@ impl Election {
         }
         // A leader exists or soon will, so ask again soon regardless of the backoff.
         self.resend_at = self.resend_at.min(now + ASK_AGAIN);
-        // A voter that has chosen another leader in this round no longer supports the proposal.
+        // Recount: a voter that has chosen another leader in this round no longer supports our proposal.
         self.evaluate(now);
     }
 
@@ -676,9 +682,9 @@ impl Election {
         decides(&self.membership) && self.last_seen.as_deref().is_none_or(decides)
     }
 
-    /// Whether a leader has enough supporters for this server to join it. A quorum of either configuration is enough,
-    /// because the other quorum of a pending reconfiguration may be waiting for this very server (seed 332 of the
-    /// simulator). Following is always safe, because only the leader needs both quorums.
+    /// Whether a leader has enough supporters for this server to join it. During a reconfiguration, a quorum of either
+    /// configuration is enough. Requiring both could deadlock, because the second quorum may need this very server
+    /// (seed 332 of the simulator). Joining is safe, because the leader itself still needs both quorums.
     fn is_following(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)

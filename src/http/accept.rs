@@ -33,8 +33,8 @@ const HEAD_BYTES_MAX: usize = 32 << 10;
 /// How long to wait after a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// How many connections are accepted before yielding to the open ones. If it were 1, busy connections would keep a
-/// health check waiting in the backlog for seconds.
+/// How many connections the accept loop takes before it yields to the tasks of open connections. If it yielded after
+/// each one, busy connections could keep a health check waiting in the listen backlog for seconds.
 const ACCEPTS_AT_ONCE: u32 = 8;
 
 /// A connection is closed after this many requests. This bounds the memory that pipelined requests can accumulate, and
@@ -42,12 +42,13 @@ const ACCEPTS_AT_ONCE: u32 = 8;
 const REQUESTS_MAX: u32 = 1000;
 
 /// The pause before each TLS handshake. Handshakes are expensive, and without a pause a flood of them would keep the
-/// thread from accepting connections. With it, most connections of the flood are evicted before they cost anything.
+/// thread from accepting connections. With the pause, most connections of a flood are evicted before their handshake
+/// starts.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
-/// How many file descriptors HTTP connections must leave free, because the server stops if the log cannot open a file.
-/// The reserve that ZooKeeper clients must leave is a third larger. Health checks can use the difference, so they still
-/// work when clients have reached their limit.
+/// How many file descriptors HTTP connections must leave free. The reserve is needed because the server stops if the
+/// log cannot open a file. ZooKeeper client connections must leave a third more descriptors free than this. Health
+/// checks can therefore still connect when the clients have reached their limit.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -83,7 +84,7 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
             let (transport, context) = (port.transport.clone(), context.clone());
             connections.spawn(address.ip(), files_max, |activity| serve(socket, transport, peer, activity, context));
         }
-        // An evicted connection closes its socket only when its task runs.
+        // Yield regularly, because the socket of an evicted connection is closed only when its task gets to run.
         if accepted == ACCEPTS_AT_ONCE {
             tokio::task::yield_now().await;
         }
@@ -93,7 +94,7 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
 /// Returns the socket, unless it would use a reserved descriptor. In that case, evicts a connection and tries to move
 /// the socket to the freed descriptor.
 async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
-    // A new descriptor has the lowest free number, so the number tells how many files are open.
+    // The kernel assigns the lowest free descriptor number, so at least that many files are already open.
     let fits =
         |socket: &TcpStream| u64::from(socket.as_raw_fd().unsigned_abs()) + files_reserved(files_max) < files_max;
     if fits(&socket) {
@@ -179,7 +180,7 @@ async fn speak_http(
         let is_last = requests.fetch_add(1, Ordering::Relaxed) + 1 >= REQUESTS_MAX;
         async move {
             let _handling = activity.handling();
-            // Without this, one connection with many pipelined requests would keep the thread for itself.
+            // Yield, or one connection with many pipelined requests would starve the other connections.
             tokio::task::yield_now().await;
             let mut response = context.budget.admit(routes::respond(&context, &peer, request).await);
             if is_last {

@@ -15,8 +15,8 @@ use super::exchange::{Body, Response, WithHeader, error_text};
 /// Large responses are refused while this many bytes are unsent. One response may exceed the limit.
 const UNSENT_BYTES_MAX: usize = 32 << 20;
 
-/// A response up to this size is always sent, so that slow readers cannot block health checks and metrics. The limit
-/// on connections bounds these responses.
+/// A response up to this size is always sent, so that slow readers cannot block health checks and metrics. The total
+/// memory of such responses is bounded by the limit on the number of connections.
 const SMALL_BYTES_MAX: usize = 256 << 10;
 
 /// The bytes of all unsent large responses.

@@ -57,8 +57,8 @@ impl Connections {
 
     /// Closes one connection from the address with the most connections. Prefers the one that has been idle longest.
     ///
-    /// The newer half is spared. Otherwise, on a port full of busy connections, each new connection would replace the
-    /// previous one before its request is read.
+    /// Only the older half of the port's connections can be evicted. Otherwise, on a port full of busy connections,
+    /// each new connection would evict the previous new one before the server has read its request.
     pub(super) fn evict(&mut self) {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
         self.open.iter().for_each(|connection| *counts.entry(connection.address).or_default() += 1);
@@ -88,7 +88,8 @@ impl Activity {
         Instant(self.last.load(Ordering::Relaxed))
     }
 
-    /// The connection does not count as idle until the returned guard is dropped, so a handler needs its own timeouts.
+    /// Marks the connection as busy until the returned guard is dropped. The idle timeout does not apply during that
+    /// time, so a handler needs its own timeouts.
     pub(super) fn handling(&self) -> Handling<'_> {
         self.is_handling.store(true, Ordering::Relaxed);
         Handling(self)
@@ -156,7 +157,7 @@ impl AsyncWrite for Watched {
         self.record(|socket| socket.poll_write_vectored(cx, slices))
     }
 
-    // Without this, hyper would copy each response into a buffer that the budget does not count.
+    // If this returned false, hyper would copy each response into a buffer that `Budget` does not count.
     fn is_write_vectored(&self) -> bool {
         true
     }

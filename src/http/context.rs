@@ -23,14 +23,16 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server may take to report its status.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause between two queries of the same kind, as a multiple of the time that the shards and the replica needed for
-/// the first. A flood of requests therefore takes only a small part of their time.
+/// After a status query, the next query of the same kind waits for this multiple of the first query's duration. A flood
+/// of requests therefore takes only a small part of the time of the shards and the replica.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest such pause. On a busy server, a query spends most of its time waiting and costs little.
+/// The longest pause between two status queries of the same kind. On a busy server a query takes long, but mostly
+/// because it waits. Its duration then overstates its cost, so a longer pause is not needed.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// The longest pause after a listing, which can keep the shards busy for most of its duration.
+/// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
+/// for most of its duration, so it needs a longer pause than other queries.
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// See the module documentation.
@@ -47,7 +49,8 @@ pub(super) struct Context {
     inspector: Mutex<Option<Inspector>>,
     /// One queue for each kind of query, so that a flood of one kind does not delay the others.
     queues: Mutex<Vec<(Word, Arc<Queue<()>>)>>,
-    /// A second queue for all listings, so that only one at a time takes memory and a worker thread.
+    /// An additional queue for all queries that list connections, sessions or watches. It ensures that only one of them
+    /// at a time uses memory and a worker thread.
     listings: Arc<Queue<()>>,
 }
 

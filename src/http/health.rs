@@ -7,10 +7,11 @@ use super::context::Context;
 use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
 use crate::admin::health::{Health, State};
 
-/// The states that `?allow=` can declare ready. In both, the server works as it was configured to.
+/// The states that count as ready if the request lists them in `?allow=`. In both states, the server works as it was
+/// configured to.
 const ALLOWABLE: [State; 2] = [State::ReadOnly, State::LeaderOnly];
 
-/// Fails only if a restart would help.
+/// The liveness probe. It fails only if a restart would help.
 pub(super) fn live(context: &Context, request: &Request) -> Response {
     respond(context, request, State::is_live)
 }

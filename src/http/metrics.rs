@@ -32,12 +32,13 @@ pub(super) async fn respond(context: &Arc<Context>, request: Request) -> Respons
     whole(StatusCode::OK, format.content_type(), body).with_header(VARY, "Accept")
 }
 
-/// Moves the window of the quantiles forward. This cannot wait for scrapes, because they may be hours apart.
+/// Periodically advances the time window that the quantiles cover. Advancing it only on scrapes would not work, because
+/// scrapes may be hours apart.
 pub(super) async fn slide_window(context: Arc<Context>) {
     loop {
         tokio::time::sleep(Window::STEP).await;
         let shared = context.clone();
-        // If the server does not respond, the window is longer until the next step.
+        // Ignore a failure: the window then only covers a longer period until the next step.
         let _ = context.observe(Word::Mntr, move |observation| shared.exporter.advance(observation)).await;
     }
 }

@@ -13,7 +13,7 @@
 //! | `health` | liveness and readiness probes |
 //! | `commands/` | Apache's admin commands |
 //! | `restorer` | the interface through which `restore` replaces the server's data |
-//! | `context` | the state that handlers share, including paced access to the server's status |
+//! | `context` | the state that handlers share, including rate-limited access to the server's status |
 //! | `metrics`, `exporter` | `/metrics`: the handler, and the data for a scrape |
 //! | `exchange` | requests and responses |
 //! | [`console`] | the web console |

@@ -32,12 +32,14 @@ pub struct Options {
 /// Who may run `snapshot` or `restore`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
-    /// The command's key is `false`.
+    /// Nobody may run the command, because its `admin.*.enabled` setting is `false`.
     Nobody,
-    /// The key is not set. The ACL of `/` must not count then, because by default any client can change it.
+    /// Only the super user may run the command. This applies if its `admin.*.enabled` setting is absent. The ACL of `/`
+    /// is ignored in that case, because by default any client can change it.
     #[default]
     SuperUser,
-    /// The key is `true`: also each identity that has its own entry with all permissions in the ACL of `/`.
+    /// The command's `admin.*.enabled` setting is `true`. The super user may run the command, and so may each identity
+    /// that has its own entry with all permissions in the ACL of `/`.
     RootAcl,
 }
 

@@ -24,8 +24,8 @@ use crate::server::inspector::Inspector;
 /// Connections that may wait to be accepted on each port.
 const BACKLOG: u32 = 1024;
 
-/// The size of each socket buffer; the kernel doubles this value. By default the buffers grow to several megabytes, and
-/// count against a container's memory limit.
+/// The size of each socket buffer; the kernel doubles this value. Without a fixed size, the buffers grow to several
+/// megabytes each and count against a container's memory limit.
 const SOCKET_BUFFER_BYTES: usize = 64 << 10;
 
 /// Threads for work that blocks or takes long, such as formatting a large response.
@@ -122,7 +122,7 @@ impl Drop for HttpServer {
     fn drop(&mut self) {
         if let Some((thread, stop)) = self.running.take() {
             drop(stop);
-            // The panic hook has already reported a panic of the thread.
+            // Ignore the result: if the thread panicked, the panic hook has already reported it.
             let _ = thread.join();
         }
     }

@@ -9,8 +9,9 @@ const PRECISION_BITS: u32 = 4;
 
 /// A [`Tally`] with quantiles. Values below 32 are exact.
 ///
-/// There is one of these for each namespace, where a [`Histogram`] would be too large and too slow. The buckets end at
-/// the largest value: 0.6 KiB for values up to 255, and 2 KiB for values up to a million.
+/// The server keeps one of these for each namespace (top-level znode). A [`Histogram`] would be too large and too slow
+/// for that. Buckets are allocated only up to the largest recorded value, so they take 0.6 KiB for values up to 255,
+/// and 2 KiB for values up to a million.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Distribution {
     tally: Tally,
@@ -58,7 +59,8 @@ impl Distribution {
     }
 
     /// The value at `quantile` (0 to 1) among the values that were added after the copy `earlier` was made. `None` if
-    /// there are none. If `earlier` has values that `self` lacks, the series has restarted and all its values count.
+    /// there are none. If `earlier` has values that `self` lacks, then `self` was reset in between, and all values of
+    /// `self` are used.
     pub fn quantile_since(&self, earlier: &Self, quantile: f64) -> Option<u64> {
         let count_at = |index| self.buckets.get(index).copied().unwrap_or(0);
         let has_restarted = earlier.buckets.iter().enumerate().any(|(index, count)| *count > count_at(index));

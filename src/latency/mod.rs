@@ -39,10 +39,10 @@
 //! reported in milliseconds under Apache's names. If another server created the transaction, they include the clock
 //! skew, as in Apache ZooKeeper.
 //!
-//! **Cost.** A histogram takes about 20 KiB: two significant digits from 1 µs to [`LATENCY_US_MAX`], with longer times
-//! clamped. It is allocated on its first value and never grows. Recording finds a bucket from the value's leading zeros
-//! and adds to it, once for all requests with the same time. Sizes, counts and rare times use the smaller
-//! [`Distribution`].
+//! **Cost.** A histogram takes about 20 KiB. It keeps two significant digits from 1 µs to [`LATENCY_US_MAX`], and
+//! clamps longer times. It is allocated on its first value and never grows. Recording a value finds its bucket from the
+//! number of leading zeros, and increments that bucket. Requests with the same latency are recorded in one step. Sizes,
+//! counts and rarely measured times use the smaller [`Distribution`].
 
 mod distribution;
 mod histogram;

@@ -1,6 +1,6 @@
 //! Enums of metrics, each with its reported name.
 
-/// Defines such an enum, with `ALL` and `name`.
+/// Defines an enum of metrics, with a constant `ALL` and a method `name`.
 macro_rules! names {
     ($(#[$meta:meta])* $kind:ident { $($(#[$doc:meta])* $variant:ident = $name:expr,)* }) => {
         $(#[$meta])*

@@ -31,8 +31,8 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
     if identities.iter().any(is_allowed) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
-/// Whether the client is a super user, or entries that name its identities grant it all permissions. Unlike [`check`],
-/// this ignores `world:anyone` and `skipACL`, which admit every client.
+/// Whether the client is a super user, or has all permissions through ACL entries that name its own identities. Unlike
+/// [`check`], this ignores `world:anyone` and `skipACL`, which admit every client.
 pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Options) -> bool {
     let granted = |id: &Id<'_>| match Scheme::named(&id.scheme, options) {
         _ if id.scheme == "super" => Perms::ALL,
@@ -103,12 +103,12 @@ impl Verdicts {
     }
 }
 
-/// If ACL entries outnumber identities by this factor, or the reverse, each item of the shorter list is found by binary
-/// search.
+/// The permission check compares two sorted lists: the ACL's entries and the client's identities. If one list is this
+/// many times longer than the other, the check uses binary search in the longer list instead of a merge pass.
 const MUCH_LONGER: usize = 8;
 
-/// A client's digest identities, sorted, as indices into its identity list. There may be a thousand of them, and one
-/// request can involve tens of thousands of ACLs.
+/// A client's digest identities, sorted, as indices into its identity list. Sorting keeps the checks fast: a client may
+/// have a thousand identities, and one request can involve tens of thousands of ACLs.
 struct Sorted {
     digests: Vec<usize>,
     others: Vec<usize>,
@@ -157,7 +157,7 @@ impl Sorted {
 /// Returns the ACL to store for the ACL in a request. Removes duplicates, validates each entry, and replaces `auth`
 /// with the client's authenticated identities.
 ///
-/// `hash` must be unpredictable for clients.
+/// `hash` is used to find duplicate entries. Clients must not be able to predict its results.
 ///
 /// # Errors
 /// INVALID_ACL if the ACL is invalid, or if the result would exceed `bytes_max`. The limit is needed because a few
@@ -206,7 +206,8 @@ pub fn fixup<'a>(
     Ok(AclList::from_entries(stored.iter()))
 }
 
-/// How many `auth` entries of an ACL are expanded to the client's identities; see [`with_one_auth`].
+/// The number of `auth` entries that are expanded to the client's identities, for an ACL with `brought` such entries.
+/// It is 1 if the entries are merged first; see [`with_one_auth`].
 pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
     let is_long = || identities.iter().map(Acl::len_with).sum::<usize>() > SHORT_IDENTITIES_BYTES;
     if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }
@@ -282,7 +283,7 @@ mod tests {
         AclList::from_entries(entries.iter())
     }
 
-    /// Collides often, on purpose.
+    /// A hash function that deliberately produces many collisions.
     fn weak_hash(text: &[u8]) -> u64 {
         text.last().map_or(0, |last| u64::from(last % 4))
     }

@@ -13,14 +13,16 @@ use crate::wire::request::{CreateRequest, SetAclRequest};
 use crate::wire::session_key::SessionKey;
 use crate::wire::txn::{TxnDigest, TxnHeader};
 
-/// Header, digest and the body of an error. Every bound includes these bytes.
+/// The combined length of a record's header, its digest and the body of an error transaction. Every bound includes
+/// these bytes, because any request may fail.
 const ENVELOPE: usize = TxnHeader::LEN + TxnDigest::LEN + 4;
 
-/// The length and integer fields of a create, plus a sequence number (up to 11 characters if negative).
+/// The bytes that a create transaction needs besides its path, data and ACL. These are its length prefixes and integer
+/// fields, plus a sequence number (up to 11 characters if negative).
 const CREATE: usize = 4 + 11 + 4 + 4 + 8;
 
 impl Pipeline {
-    /// A close upper bound, in bytes, for the record that [`process`](Self::process) or
+    /// A tight upper bound, in bytes, for the record that [`process`](Self::process) or
     /// [`process_forwarded`](Self::process_forwarded) would write for this request now. Requests that contain an ACL
     /// are decoded to compute it.
     pub fn record_len_bound(&self, request: &Request<'_>) -> usize {
@@ -46,14 +48,14 @@ impl Pipeline {
             }),
             OpCode::RECONFIG => {
                 let present = self.tree.view().znode(CONFIG_PATH).and_then(|znode| znode.data()).map_or(0, <[u8]>::len);
-                // The stored text spells out each member's role, hosts and weight. This makes a member at most 16 times
-                // as long as the shortest form that a request can use.
+                // The stored configuration spells out each member's role, hosts and weight. A member's stored text is
+                // at most 16 times as long as the shortest text with which a request can add that member.
                 CONFIG_PATH.len() + 64 + present + 16 * request.body.len()
             }
             OpCode::CREATE_SESSION | OpCode::CHECK | OpCode::DELETE_CONTAINER => 0,
             _ => return 0,
         };
-        // Longer transactions are rejected.
+        // Cap the bound, because a transaction longer than `txn_bytes_max` is rejected.
         ENVELOPE + body.min(self.options.txn_bytes_max)
     }
 

@@ -2,9 +2,9 @@
 //! between.
 //!
 //! 1. A `createSession` for the same session with the timeout [`ENDING_MS`] marks it as closing. A new leader expires
-//!    such a session at once. Apache's servers and earlier releases do not know this mark. If the client reconnected,
-//!    they would keep the session without some of its ephemerals. So while one of them may become leader, every session
-//!    ends in one transaction.
+//!    such a session at once. Apache's servers and earlier releases of this server do not recognize the mark. If the
+//!    client reconnected, they would keep the session although some of its ephemerals are gone. So as long as such a
+//!    server may become leader, every session ends in one transaction.
 //! 2. `multi`s delete the ephemerals, one [step](super::Options::ending_step) at a time.
 //! 3. When at most one step remains, a normal `closeSession` ends the session.
 
@@ -18,8 +18,9 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::txn::{SubTxn, Txn, TxnHeader};
 
-/// The cxid of the transaction that begins a long end. Learners match transactions to requests by session and cxid.
-/// Clients count from 1, so this value matches no request.
+/// The cxid of the transaction that begins a long end (the closing of a session in several transactions). Learners
+/// match transactions to client requests by session and cxid. Clients number their requests from 1, so this value
+/// matches no request.
 const BEGIN_CXID: i32 = i32::MIN;
 
 impl Pipeline {
@@ -62,8 +63,9 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins the long end of its session. Such a transaction needs both a special cxid and a
-/// special timeout. A client of an Apache follower cannot forge one, because it cannot choose both values.
+/// Whether this transaction begins a long end, that is, marks its session as closing in several transactions. The mark
+/// is a createSession with both a special cxid and a special timeout. A client of an Apache follower cannot forge the
+/// mark, because it cannot choose both values.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

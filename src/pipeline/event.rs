@@ -29,7 +29,7 @@ pub fn may_hear(change: &Change, identities: &[Id<'_>], options: &auth::Options)
     may_hear_under(&change.acl, identities, options)
 }
 
-/// Like [`may_hear`], for a change of which only the [ACL](Change::acl) is left.
+/// Like [`may_hear`], for a caller that has kept only the change's [ACL](Change::acl).
 pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Options) -> bool {
     acl::check(acl, Perms::READ, identities, options).is_ok()
 }

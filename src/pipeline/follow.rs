@@ -63,8 +63,8 @@ pub struct Followed<'r> {
     pub txn: Txn<'r>,
     /// The result of applying it to the local tree.
     pub applied: Applied,
-    /// The digest mismatch to report, if any. Of consecutive mismatches, only the first is reported. Reporting starts
-    /// again after a digest has matched or the state was replaced. All mismatches are
+    /// The digest mismatch to report, if any. If several transactions in a row mismatch, only the first is reported.
+    /// Reporting starts again after a digest has matched or the state was replaced. All mismatches are
     /// [counted](Pipeline::digest_mismatches).
     pub mismatch: Option<DigestMismatch>,
     /// Whether the local digest matched the leader's. Also true if no digest was compared.
@@ -73,8 +73,8 @@ pub struct Followed<'r> {
     /// Whether the transaction withdrew the key from which session passwords are derived; see
     /// [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
-    /// The local connection of a session that ended or began its [long end](begins_end). The caller must close it after
-    /// sending its pending replies.
+    /// The client's connection to this server, if the transaction closed its session or began to close it [in several
+    /// steps](begins_end). The caller must close the connection after sending its pending replies.
     pub closed: Option<Owner>,
 }
 
@@ -93,8 +93,9 @@ impl Followed<'_> {
     }
 }
 
-/// A request of a client of this server that waits for its transaction from the leader. A transaction belongs to the
-/// request if both have the same session and xid. The requests of one session complete in order.
+/// A request that this server has forwarded for one of its clients, and whose transaction has not arrived from the
+/// leader yet. A transaction belongs to the request if both have the same session and xid. The requests of one session
+/// complete in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Awaiting {
     /// The client's session.

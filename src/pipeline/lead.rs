@@ -1,8 +1,9 @@
 //! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
 //! The leader's newest state (the head) includes uncommitted transactions. When its term ends, `step_down` keeps them,
-//! whereas `rewind` rolls them back. A rollback resets the tree to an earlier version, undoes session changes from
-//! their journal, and resets the zxid. No trace of these transactions then remains for the next term.
+//! whereas `rewind` rolls them back. A rollback resets the tree to an earlier version and resets the zxid. It also
+//! undoes session changes, using the journal that the session table keeps. No trace of these transactions then remains
+//! for the next term.
 //!
 //! Invariants:
 //! - Every forwarded write produces a transaction with the request's session and xid, if necessary an error
@@ -66,7 +67,7 @@ impl Pipeline {
         self.zxid = Zxid::new(epoch, 0);
         self.sessions.lead(mono);
         self.resume_key();
-        // The previous leader may never have committed the createSession transactions that this server waits for.
+        // Stop waiting for pending createSession transactions: the previous leader may never have committed them.
         self.forget_awaited(mono);
     }
 
@@ -138,7 +139,7 @@ impl Pipeline {
         self.sessions.replace(std::iter::empty(), mono);
         self.end_term(last, mono);
         self.sessions.replace(sessions, mono);
-        // The new state may include a local session whose upgrade was committed in the meantime.
+        // The new state may list one of this server's local sessions as global, because its upgrade was committed.
         self.forget_local_where_global();
     }
 
@@ -191,10 +192,10 @@ impl Pipeline {
             return self.commit_error(header, ErrorCode::MARSHALLING_ERROR, sink);
         };
         if self.sessions.is_closing(request.session) {
-            // Reviving a closing session would leave it without the ephemerals that are already deleted.
+            // Do not revive a closing session, because some of its ephemerals may already be deleted.
             return self.commit_error(header, ErrorCode::SESSION_EXPIRED, sink);
         }
-        // Do not store `MOVED` as the owner: it names no link, so the session's end could not be reported to it.
+        // `MOVED` is a marker, not a learner's link. Do not store it: the session's end must be reported to the owner.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);
@@ -202,8 +203,9 @@ impl Pipeline {
     }
 
     /// Checks, on behalf of a learner, that a reconnecting client's session is still valid
-    /// (`Leader.revalidateSession`). If so, the learner's link becomes the session's owner. Returns the previous owner.
-    /// The caller must close it if it is a client connection, or notify it if it is another learner's link.
+    /// (`Leader.revalidateSession`). If so, the link to that learner becomes the session's owner, and the previous
+    /// owner is returned. If the previous owner is a client connection, the caller must close it. If it is the link to
+    /// another learner, the caller must notify that learner.
     ///
     /// # Errors
     /// If the session has ended.

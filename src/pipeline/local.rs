@@ -4,8 +4,9 @@
 //! - sessions that a learner has requested from the leader;
 //! - sessions of a read-only server (`ReadOnlyZooKeeperServer`).
 //!
-//! A local session exists on one server only, and no transaction creates or closes it. To create an ephemeral it is
-//! upgraded to a global session, if upgrades are enabled. Its createSession is then logged before the request.
+//! A local session exists on one server only, and no transaction creates or closes it. Only a global session can own
+//! ephemerals. So if upgrades are enabled, a request that creates an ephemeral first upgrades the local session to a
+//! global one. The upgrade is a createSession transaction, which is logged before the request.
 
 use super::{Created, Done, MemberOptions, Pipeline, Reopened, Request, Sink, prep};
 use crate::ids::SessionId;
@@ -179,7 +180,7 @@ impl Pipeline {
         }
         let creates_ephemeral = match op {
             OpCode::MULTI => decode_multi(&mut Reader::new(body)).is_ok_and(|mut ops| {
-                // The leader rejects malformed requests.
+                // A malformed multi needs no upgrade, because the leader will reject it.
                 let is_readable = prep::normalize_multi(&mut ops, true).is_some();
                 let is_ephemeral = |op: &MultiOp<'_>| match op {
                     MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => {
@@ -298,7 +299,7 @@ impl Pipeline {
                 previous_owner
             }
             Err(SessionError::Unknown | SessionError::Closing | SessionError::Moved) => {
-                // This server lags behind the leader and has not applied the createSession yet.
+                // The leader knows the session, but this server has not applied its createSession yet. Wait for it.
                 let (touched, was_local) = (true, false);
                 let before = self.awaited.insert(session, Awaited { owner, timeout_ms, touched, was_local });
                 before.map(|awaited| awaited.owner).filter(|before| *before != owner)

@@ -222,9 +222,9 @@ pub const EXCEEDED_MAX: usize = 64;
 /// Maximum bytes that a record adds to its transaction, for the header and digest.
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
-/// Maximum bytes of paths in a `closeSession` record. Apache's servers reject packets and log records longer than
-/// `jute.maxbuffer` plus its extra size (together 2 MiB by default). A server that rejects a record requests it again,
-/// and so never makes progress.
+/// Maximum bytes of paths in a `closeSession` record. The limit keeps the record readable for Apache's servers. They
+/// reject packets and log records longer than `jute.maxbuffer` plus its extra size (together 2 MiB by default). An
+/// Apache server that rejects a record requests it again, and so never makes progress.
 pub const CLOSE_PATHS_BYTES_MAX: usize = 1 << 20;
 
 /// Owns the tree and the sessions, and validates and applies writes to them.
@@ -309,7 +309,7 @@ impl Pipeline {
         self.tree.view()
     }
 
-    /// The tree itself, as opposed to a view of it. Prefer `view`, unless the view lacks the information.
+    /// The tree itself. Prefer `view`, and use this only for information that a view does not provide.
     pub const fn tree(&self) -> &Tree {
         &self.tree
     }
@@ -324,7 +324,7 @@ impl Pipeline {
         &self.sessions
     }
 
-    /// The sessions, to touch them and to let them expire.
+    /// Mutable access to the sessions, for recording client activity and expiring sessions.
     pub const fn sessions_mut(&mut self) -> &mut Sessions {
         &mut self.sessions
     }
@@ -355,7 +355,7 @@ impl Pipeline {
                 return self.close_local(request, sink.reply);
             }
         } else if !self.sessions.is_live(request.session) {
-            // Apache drops the request, and the client finds out when the connection is closed.
+            // The session has ended. Apache sends no reply here: its client only sees the connection close.
             return self.refuse(request.xid, ErrorCode::SESSION_EXPIRED, sink);
         }
         match request.op {
@@ -454,8 +454,9 @@ impl Pipeline {
         container::candidates(self.tree.view(), now, self.options.container_never_used_max_ms)
     }
 
-    /// Processes a single-operation write. A request that cannot be decoded normally produces no transaction. If a
-    /// learner forwarded it (`is_awaited`), it produces an error transaction, because the learner waits for one.
+    /// Processes a single-operation write. If the request cannot be decoded, it usually produces no transaction. The
+    /// exception is a request that a learner forwarded (`is_awaited`): it produces an error transaction, because the
+    /// learner waits for one.
     fn single(&mut self, now: WallTime, request: &Request<'_>, is_awaited: bool, sink: &mut Sink<'_>) -> Done {
         let state = self.session_state(request);
         let mut prep = Prep::new(self.tree.view(), &self.options, request.identities, request.session, state);
@@ -524,8 +525,8 @@ impl Pipeline {
         };
         let mut subs: Vec<SubTxn<'_>> = done.into_iter().map(|(op, txn)| SubTxn { op, txn }).collect();
         if let Some(err) = failed {
-            // Apache logs the operations before the failure unchanged, and errors for the rest. A server that applies
-            // the record sees the error and changes nothing.
+            // Like Apache, log the operations before the failed one unchanged, and an error for each remaining one. A
+            // server that applies this record sees the errors and changes nothing.
             let error = |err| SubTxn { op: OpCode::ERROR, txn: Txn::Error { err } };
             subs.push(error(err));
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
@@ -576,10 +577,10 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // Apache does not check the owner here: an expiry has no connection, and a close is the session's last request.
+        // Like Apache, skip the owner check: an expiry has no connection, and a close is the session's last request.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
-        // Without the list, each server finds the session's ephemerals in its own tree.
+        // If the record has no list of ephemerals (`None`), each server looks them up in its own tree.
         let paths = self.closed_paths_len(session).map(|_| {
             let mut paths: Vec<Cow<'static, str>> =
                 self.tree.view().ephemerals(session).map(|path| Cow::Owned(path.to_owned())).collect();
@@ -604,7 +605,7 @@ impl Pipeline {
     /// Applies and logs a validated transaction.
     fn commit(&mut self, header: TxnHeader, txn: Txn<'_>, sink: &mut Sink<'_>) -> Applied {
         let applied = self.apply(header, &txn, sink);
-        // A record without paths must not have a digest, because Apache would parse it as the path list.
+        // A closeSession record without paths must have no digest, because Apache would parse the digest as paths.
         let is_bare = matches!(txn, Txn::CloseSession { paths: None });
         let digest = if is_bare { None } else { self.digest() };
         self.append_record(TxnRecord { header, txn, digest }, sink);
@@ -632,7 +633,8 @@ impl Pipeline {
         self.logged(header, err)
     }
 
-    /// Logs an error transaction and replies, unless the session has moved (ZOOKEEPER-710).
+    /// Logs an error transaction and writes the error reply. If the session has moved, there is no reply, and the
+    /// caller is asked to close the connection (ZOOKEEPER-710).
     fn commit_refusal(&mut self, header: TxnHeader, err: ErrorCode, xid: Xid, sink: &mut Sink<'_>) -> Done {
         let done = self.commit_error(header, err, sink);
         if err == ErrorCode::SESSION_MOVED {
@@ -685,7 +687,7 @@ impl Pipeline {
                 SessionState { any: Ok(()), global: Err(global) }
             }
             Err(SessionError::Unknown) => {
-                // The session may be a local session of the learner that forwarded the request.
+                // An unknown session is accepted if another server created its id: it may be a learner's local session.
                 let is_foreign =
                     ensemble.local_sessions && (request.session.0 >> 56) & 0xFF != ensemble.server_id.0 & 0xFF;
                 let expired = Err(ErrorCode::SESSION_EXPIRED);
@@ -721,7 +723,7 @@ enum NotPrepared {
 impl From<DecodeError> for NotPrepared {
     fn from(error: DecodeError) -> Self {
         match error {
-            // Apache decodes such an ACL, assigns a zxid, and then fails on the null id.
+            // An ACL with a null id produces an error transaction, because Apache assigns a zxid before it fails.
             DecodeError::NullId => Self::Refused(ErrorCode::MARSHALLING_ERROR),
             _ => Self::Undecodable,
         }

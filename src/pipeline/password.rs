@@ -1,9 +1,9 @@
 //! Session passwords and the key they are derived from (see `session::password`).
 //!
 //! A standalone server activates a key with its first new session, and the createSession transaction carries the key.
-//! In an ensemble, the leader activates the key in a separate transaction. The reason is that followers also choose
-//! session ids, and they need the key before they do. Apache's servers treat that transaction as an error transaction,
-//! which has no effect.
+//! In an ensemble, followers also choose session ids, and they need the key before they do. So the leader activates the
+//! key in advance, in a separate transaction. Apache's servers treat that transaction as an error transaction, which
+//! has no effect.
 
 use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
@@ -22,9 +22,9 @@ pub(super) struct KeyOptions {
     secret: Option<Secret>,
     /// This server follows a leader that cannot use a key.
     is_suspended: bool,
-    /// This leader must withdraw the key, because it previously followed a leader that could not use one. During that
-    /// time, clients received Apache's passwords even for sessions of the current key generation, and no transaction
-    /// records this.
+    /// This server must withdraw the key as leader, because it earlier followed a leader that could not use keys.
+    /// During that time it gave clients Apache-style passwords, even for sessions that should have had passwords
+    /// derived from the current key. No transaction records that this happened.
     has_to_withdraw: bool,
 }
 
@@ -34,15 +34,15 @@ impl Pipeline {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader can use a session key. If it cannot, it may be an Apache server. This
-    /// server then suspends the key and hands out Apache's passwords, so that its clients can reconnect to Apache
-    /// servers.
+    /// On a learner: records whether the leader can use a session key. A leader that cannot may be an Apache server. In
+    /// that case this server suspends the key and computes passwords as Apache does, so that its clients can reconnect
+    /// to Apache servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
 
-    /// Ends the suspension of the key when this server becomes leader. It can use a key even if the previous leader
-    /// could not, but it must first withdraw a key that was suspended.
+    /// Ends the suspension of the key when this server becomes leader. As leader, the server can use a key even if the
+    /// previous leader could not. If a key was suspended, the server must first withdraw that key.
     pub(super) const fn resume_key(&mut self) {
         self.keys.has_to_withdraw |= self.keys.is_suspended;
         self.keys.is_suspended = false;
@@ -107,7 +107,7 @@ impl Pipeline {
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
-        // Skip the generations of existing sessions, whose clients may have received Apache's passwords.
+        // Pick a key generation that no existing session id contains: those sessions may have Apache-style passwords.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
         let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
@@ -145,7 +145,7 @@ impl Pipeline {
     }
 
     fn commit_key(&mut self, now: WallTime, err: ErrorCode, key: Option<SessionKey>, sink: &mut Sink<'_>) -> Done {
-        // No client uses this xid.
+        // Use an xid that no client uses, so that the transaction matches no request.
         let header = self.next_header(now, SessionId::NONE, i32::MIN, OpCode::ERROR);
         let start = sink.log.len();
         if let Some(key) = key {

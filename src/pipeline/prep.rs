@@ -163,8 +163,8 @@ impl<'p> Prep<'p> {
                 return Err(ErrorCode::BAD_ARGUMENTS);
             }
         } else if request.ttl_ms >= 0 || op == OpCode::CREATE_TTL {
-            // In Apache, a createTTL with a non-TTL mode and a negative TTL passes validation and then crashes the
-            // server.
+            // Reject a createTTL with a non-TTL mode even if its TTL is negative. In Apache, that request passes
+            // validation and then crashes the server.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if mode.is_ephemeral() {
@@ -193,7 +193,7 @@ impl<'p> Prep<'p> {
         }
         let parent_cversion = parent.cversion.wrapping_add(1);
         let parent_pending = self.pending.is_some().then(|| Pending {
-            // The tree never decreases cversion, even on overflow.
+            // Match the tree, which keeps the old cversion if the increment overflows.
             cversion: parent.cversion.max(parent_cversion),
             children: parent.children + 1,
             ..parent.to_pending()
@@ -253,7 +253,8 @@ impl<'p> Prep<'p> {
 
     /// The internal `deleteContainer`.
     ///
-    /// Unlike Apache, this does not delete a candidate that has since been replaced by a regular znode.
+    /// A candidate may have been replaced by a regular znode since it was selected. Unlike Apache, this function does
+    /// not delete such a znode.
     pub(super) fn delete_container<'a>(&self, path: &'a str) -> Result<Txn<'a>, ErrorCode> {
         let parent_path = path::parent_for_delete(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         let znode = self.look(path).ok_or(ErrorCode::NO_NODE)?;
@@ -330,8 +331,8 @@ impl<'p> Prep<'p> {
         self.may(self.view.acl(znode.acl_id()), Perms::WRITE)
     }
 
-    /// Fails with MARSHALLING_ERROR if the path was null. Only for the operations in which Apache throws an exception
-    /// on a null path. In the others, Apache treats null as an invalid path.
+    /// Fails with MARSHALLING_ERROR if the request's path was null. Call it only for operations in which Apache throws
+    /// an exception on a null path. In the other operations, Apache treats null as an invalid path.
     const fn path_is_there(&self) -> Result<(), ErrorCode> {
         if self.is_path_null { Err(ErrorCode::MARSHALLING_ERROR) } else { Ok(()) }
     }

@@ -59,8 +59,9 @@ pub const fn is_read(op: OpCode) -> bool {
     )
 }
 
-/// Whether the operation can take as long as thousands of other reads, even if its reply is short. Its cost grows with
-/// the tree or the request. A caller that answers requests in a loop must check the clock after such an operation.
+/// Whether the operation can take as long as thousands of other reads, even if its reply is short. The cost of such an
+/// operation grows with the size of the tree or of the request. A caller that answers requests in a loop must check
+/// after it whether the loop has run too long.
 pub const fn is_long(op: OpCode) -> bool {
     matches!(
         op,
@@ -89,7 +90,7 @@ pub fn answer(
 ) -> ErrorCode {
     let mut answer = Answer { view, options, watches, asker, verdicts: Verdicts::default() };
     if matches!(op, OpCode::SET_WATCHES | OpCode::SET_WATCHES2) {
-        // The events are sent before the reply.
+        // `set_watches` appends the events that the client missed, so they are sent before the reply.
         let err = answer.set_watches(op, &mut Reader::new(body), out).err().map_or(ErrorCode::OK, Refused::code);
         put_frame(out, |out| ReplyHeader { xid, zxid: view.zxid(), err }.encode(out));
         return err;
@@ -174,7 +175,7 @@ impl<'a> Answer<'a> {
                 let znode = self.find(&request.path);
                 match znode {
                     Some(znode) => self.may(znode, Perms::READ)?,
-                    // The path of a znode never contains this character.
+                    // No znode path can contain NUL, so reject the request instead of setting a watch.
                     None if request.path.contains('\0') => return Err(ErrorCode::BAD_ARGUMENTS.into()),
                     None => {}
                 }
@@ -312,10 +313,10 @@ impl<'a> Answer<'a> {
 
     /// Restores the watches of a reconnecting client. A watch whose event the client missed fires immediately instead.
     ///
-    /// [`Answer::watch`] may reject a watch. A rejected one-shot watch fires immediately too. The client then repeats
-    /// its read to set the watch again, and receives the error from that request. This does not work for a persistent
-    /// watch, which a client does not set again after an event. A rejected persistent watch is therefore reported as an
-    /// error in the reply.
+    /// [`Answer::watch`] may reject a watch. A rejected one-shot watch fires immediately, as if the client had missed
+    /// its event. The client then repeats its read to set the watch again, and that read returns the error. This does
+    /// not work for a persistent watch, because a client does not set one again after an event. A rejected persistent
+    /// watch is therefore reported as an error in the setWatches reply.
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let request = SetWatchesRequest::decode(op, body)?;
         let seen = request.relative_zxid;
@@ -341,7 +342,7 @@ impl<'a> Answer<'a> {
         }
         let persistent = request.persistent.iter().map(|path| (path, WatchKind::Persistent));
         let recursive = request.persistent_recursive.iter().map(|path| (path, WatchKind::PersistentRecursive));
-        // Set all other watches before returning the error.
+        // If one watch is rejected, still set all the others, and then return the first error.
         let left = persistent.chain(recursive).map(|(path, kind)| self.watch(path, kind));
         Ok(left.fold(Ok(()), Result::and)?)
     }
@@ -371,8 +372,8 @@ impl<'a> Answer<'a> {
     }
 }
 
-/// Apache allows setting and checking watches on a null path. They never fire, so null maps to a path that no znode can
-/// have.
+/// Apache allows setting and checking watches on a null path. Such watches never fire. To imitate that, this function
+/// replaces null with a path that no znode can have.
 fn decode_path_kind<'b>(body: &mut Reader<'b>) -> Result<PathKindRequest<'b>, DecodeError> {
     Ok(PathKindRequest { path: body.ustring_opt()?.unwrap_or(Cow::Borrowed("\0")), kind: body.i32()? })
 }

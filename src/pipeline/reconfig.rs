@@ -70,7 +70,7 @@ impl Pipeline {
             (Ok(()), false) => Err(ErrorCode::UNIMPLEMENTED),
             (Ok(()), true) => {
                 let quorum = quorum.expect("whoever leads says who could decide before it has a reconfig processed");
-                // The zxid that this transaction will get.
+                // The new configuration's version is the zxid that this transaction will get.
                 changed(&quorum, &wish, Zxid(self.zxid.0 + 1))
                     .and_then(|changed| prep.may_change_config().map(|()| changed))
             }

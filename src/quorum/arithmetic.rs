@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn weight_0_never_decides_and_a_group_of_weight_0_is_no_group() {
         let (quorums, voters) = hierarchy(&[&[1, 2, 3], &[4, 5, 6], &[7, 8, 9]], &[(7, 0), (8, 0), (9, 0), (6, 0)]);
-        // Two groups remain, so both must agree. Servers 4 and 5 hold all the weight of the second.
+        // Group 3 has weight 0, so both other groups must agree. Servers 4 and 5 hold all the weight of group 2.
         assert!(quorums.contains_quorum(&voters, list(&[1, 2, 4, 5])));
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 7, 8, 9])));
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 4, 6])));

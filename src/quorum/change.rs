@@ -65,7 +65,7 @@ impl Membership {
         let text = text.replace(',', "\n");
         Self::parse_text(&text).map_err(|error| match error.kind {
             QuorumErrorKind::Number => ChangeRefused::Number(error.problem),
-            // In Apache, a list of only observers fails in the parser. An empty list fails in a later check.
+            // Apache's parser throws on a list of only observers, as on a bad number. Report the same error.
             QuorumErrorKind::NoVoter if text.contains("server.") => ChangeRefused::Number(error.problem),
             _ => ChangeRefused::Arguments(error.problem),
         })

@@ -60,7 +60,7 @@ pub struct HostPort {
     pub port: u16,
 }
 
-/// As in zoo.cfg: an IPv6 host in brackets.
+/// Formats the address as in zoo.cfg, with an IPv6 host in brackets.
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {

@@ -25,7 +25,7 @@ pub const TEXT_MAX: usize = 512 * 1024;
 /// The members of an ensemble and their quorum rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// By id.
+    /// The members, by server id.
     pub members: BTreeMap<ServerId, Member>,
     /// How quorums are counted.
     pub quorums: Quorums,
@@ -87,9 +87,9 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a reconfiguration created this version. Not every nonzero version comes from one: the first leader sets
-    /// the version of a hand-written configuration to the first zxid of its epoch (ZOOKEEPER-1783). That does not count
-    /// as a reconfiguration, because no member changes. Older Apache leaders do this even if `reconfigEnabled` is
+    /// Whether a reconfiguration created this version. A nonzero version can also have another origin: the first leader
+    /// sets the version of a hand-written configuration to the first zxid of its epoch (ZOOKEEPER-1783). That is not a
+    /// reconfiguration, because no member changes. Older Apache leaders set this version even if `reconfigEnabled` is
     /// false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0

@@ -1,11 +1,12 @@
 //! Batches of writes. A batch is first open (accepting writes), then in flight (being logged), then published.
 //!
-//! A batch is one group commit. It is split into *segments* wherever a client's read must see the state between two of
-//! its own writes. Each segment has its own tree version, but all share one disk sync.
+//! A batch is one group commit. If a client sends a write, a read and another write, the read must see the state
+//! between the two writes. The batch is split into *segments* at each such point. Each segment has its own tree
+//! version, but all share one disk sync.
 //!
-//! Responses are stored as encoded frames, grouped by shard, each with the number of changes that precede it. A shard
-//! fires the watches for those changes first. So a client receives a watch event before any response that shows the
-//! change.
+//! Responses are stored as encoded frames, grouped by shard. Each response records how many znode changes precede it,
+//! and the shard fires the watches for those changes before it sends the response. So a client receives a watch event
+//! before any response that shows the change.
 
 use std::ops::Range;
 

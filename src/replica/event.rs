@@ -144,8 +144,8 @@ pub enum Action {
         version: Version,
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
-        /// The content for [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH), if the state includes a reconfiguration that
-        /// is not active yet.
+        /// The configuration to send as the data of [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). Set only if the
+        /// snapshot includes a reconfiguration that is not active yet.
         configuration: Option<Arc<Membership>>,
     },
     /// Send a learner the log records in the range (`after`, `through`], in order with everything else on this link.

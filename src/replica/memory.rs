@@ -4,20 +4,20 @@
 //! The caller measures memory on each tick, and after every [`LOOK_AFTER_BYTES`] of log, because clients can write a
 //! lot between ticks.
 //!
-//! The tree reuses the memory of deleted znodes, so the process does not shrink. Data deleted since the peak therefore
-//! counts as free.
+//! The process does not shrink when znodes are deleted, but the tree reuses their memory. So the data deleted since the
+//! tree's peak size counts as free memory.
 //!
 //! A learner cannot reject committed writes. It leaves the ensemble for a while when the reserve is almost used up
 //! ([`LEAVE_PART`]). The others continue without it.
 
 use super::core::Core;
 
-/// 1/N of the memory is reserved for responses, batches and snapshots.
+/// The reserve is the memory limit divided by this number. It is kept free for responses, batches and snapshots.
 const RESERVE_PART: u64 = 4;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// Writes resume when the reserve plus 1/N of it is free.
+/// Writes resume when the free memory is at least `reserve + reserve / RESUME_PART`.
 const RESUME_PART: u64 = 4;
-/// A learner leaves when less than 1/N of the reserve is free.
+/// A learner leaves the ensemble when the free memory falls below `reserve / LEAVE_PART`.
 const LEAVE_PART: u64 = 8;
 /// Approximate memory per znode, excluding path and data.
 const ZNODE_BYTES: u64 = 160;
@@ -30,7 +30,7 @@ pub(super) struct Memory {
     is_short: bool,
     /// Peak bytes used by the process and by the tree.
     peak: (u64, u64),
-    /// The bytes given to the log until the last measurement.
+    /// The total bytes given to the log, as of the last memory measurement.
     log_given: u64,
 }
 

@@ -282,7 +282,7 @@ pub struct QueueReport {
     pub changes_in_flight: u64,
     /// Requests that a learner took from its shards in each turn.
     pub forwarded: Distribution,
-    /// Synchronizations by DIFF or TRUNC in progress, at the start and end of each.
+    /// The number of DIFF or TRUNC synchronizations in progress, sampled whenever one starts or ends.
     pub diffs: Distribution,
     /// Like `diffs`, for SNAP.
     pub snapshots: Distribution,
@@ -319,7 +319,7 @@ pub struct EnsembleReport {
     pub outstanding_proposals: u64,
     /// Transactions that were committed under the present leader.
     pub commits: u64,
-    /// The servers with an open election connection to this one. The replica's shell fills this in.
+    /// The servers with an open election connection to this one. The I/O code that runs the replica fills this in.
     pub contacts: Vec<ServerId>,
     /// The leader's learners.
     pub learners: Vec<LearnerReport>,
@@ -376,7 +376,7 @@ pub struct LinkReport {
     pub sent: u64,
     /// The highest zxid in a packet to the learner.
     pub last_sent: Zxid,
-    /// Entries in the send queue. The replica does not see that queue, so its shell fills this in.
+    /// Entries in the send queue. The replica does not see that queue, so the I/O code that runs it fills this in.
     pub queued: u64,
     /// Bytes in the send queue.
     pub queued_bytes: u64,

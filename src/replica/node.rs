@@ -129,7 +129,7 @@ impl Replica {
     fn handle_told(&mut self, ask: Ask, part: Part) {
         if let Some(parts) = self.queries.add_part(ask, part, self.core.shards()) {
             let gathered = Gathered { replica: self.report(ask.question), parts };
-            // Queries complete in the order in which the shards saw them. So each sees all of a reset or none of it.
+            // Reset only now: queries complete in the order the shards saw them, so none sees a partial reset.
             if ask.question == Question::ResetStats {
                 queries::reset(&mut self.core);
             }

@@ -10,9 +10,9 @@
 //! option to disable the barrier. So a seccomp filter makes the membarrier command that glommio uses return success
 //! without doing anything. All other system calls are unaffected.
 //!
-//! Measured on a virtual machine on a busy host (medians of six alternating runs). With one write at a time, the filter
-//! lowers the mean from 1072 to 730 us and p90 from 2455 to 1042 us. With four at a time, it lowers p90 from 3495 to
-//! 1735 us.
+//! The effect of the seccomp filter on write latency was measured on a virtual machine on a busy host (medians of six
+//! alternating runs). With one write at a time, the filter lowers the mean from 1072 to 730 us and p90 from 2455 to
+//! 1042 us. With four writes at a time, it lowers p90 from 3495 to 1735 us.
 
 use std::io;
 
@@ -24,12 +24,12 @@ const PRIVATE_EXPEDITED: u32 = 1 << 3;
 const ARCHITECTURE: u32 = 0xc000_003e;
 #[cfg(target_arch = "aarch64")]
 const ARCHITECTURE: u32 = 0xc000_00b7;
-/// Matches no architecture, so all calls pass.
+/// On other processors, this id matches no architecture, so the filter lets all system calls pass.
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const ARCHITECTURE: u32 = 0;
 
-/// Offsets in `seccomp_data` (linux/seccomp.h) of the call's number, its architecture, and the lower half of its first
-/// argument on little-endian machines.
+/// Byte offsets of three values in `seccomp_data` (linux/seccomp.h): the system call's number, its architecture, and
+/// the lower half of its first argument. The last offset assumes a little-endian machine.
 const NUMBER_AT: u32 = 0;
 const ARCHITECTURE_AT: u32 = 4;
 const COMMAND_AT: u32 = 16;
@@ -39,7 +39,7 @@ const COMMAND_AT: u32 = 16;
 /// # Errors
 /// If a container or an old kernel forbids filters. The barrier then stays active, which is only slower.
 pub(super) fn spare_others() -> io::Result<()> {
-    // An errno of 0 means success.
+    // With an errno of 0, the filter makes the skipped call report success.
     answer_for_kernel(libc::SYS_membarrier, Some(PRIVATE_EXPEDITED), 0)
 }
 
@@ -66,8 +66,8 @@ pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno:
     let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
     // SAFETY: the calls take only integers and the filter program, which outlives them and is only read.
     unsafe {
-        // An unprivileged thread must give up gaining privileges through exec before it installs a filter. No thread
-        // here needs that.
+        // An unprivileged thread may install a filter only after it sets NO_NEW_PRIVS. That flag stops exec from
+        // granting privileges, which no thread here needs.
         if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 {
             return Err(io::Error::last_os_error());
         }

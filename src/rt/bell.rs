@@ -1,9 +1,9 @@
 //! Wakes a thread that may be sleeping in its io_uring. The mechanism is called a doorbell, or bell for short.
 //!
-//! A bell has [`SLOTS_MAX`] slots, one per event source, stored as the bits of one word. To signal a slot, another
-//! thread sets its bit. If the bell's owner is asleep or about to sleep (the bell is `armed`), that thread also writes
-//! to a file descriptor that the owner's ring polls. The owner arms the bell, checks the bits again, and only then
-//! sleeps:
+//! A bell has [`SLOTS_MAX`] slots, one per event source, stored as the bits of one integer. The thread that the bell
+//! wakes is its owner. To signal a slot, another thread sets the slot's bit. The bell is `armed` while the owner is
+//! asleep or about to sleep. In that case the signaling thread also writes to a file descriptor that the owner's ring
+//! polls. The owner arms the bell, checks the bits again, and only then sleeps:
 //!
 //! ```text
 //!   owner                         anyone

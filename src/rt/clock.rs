@@ -9,8 +9,8 @@ use crate::time::{Instant, WallTime};
 /// Monotonic time in microseconds since the first call in this process. It never decreases, even across threads.
 ///
 /// The clock is `CLOCK_BOOTTIME`, which includes the time that the machine was suspended. `std` reads
-/// `CLOCK_MONOTONIC`, which excludes it. With that clock, a leader would resume from a suspend and assume that it still
-/// leads.
+/// `CLOCK_MONOTONIC`, which excludes that time. With `CLOCK_MONOTONIC`, a leader that resumes from a suspend would see
+/// no timeout expire, and would assume that it still leads.
 pub fn now() -> Instant {
     static START: OnceLock<u64> = OnceLock::new();
     let now = boot_time_us();

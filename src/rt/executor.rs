@@ -2,12 +2,13 @@
 //!
 //! This module works around the following quirks of glommio 0.9.0 (see its `executor/mod.rs` and `sys/uring.rs`):
 //!
-//! - It can park with tasks ready to run when its preemption timer completes at the wrong moment. So the timer is long,
-//!   every task is in the one default queue, and a ticker bounds the delay from a lost wake-up.
+//! - It can go to sleep although tasks are ready to run, if its preemption timer expires at the wrong moment. To make
+//!   that rare, the preemption interval is long and all tasks use the default queue. If it still happens, a periodic
+//!   timer wakes the executor.
 //! - Its wakers are slow across threads and have caused bugs there. Instead, other threads wake the executor through
 //!   an ordinary socket that one of its tasks reads (`bell.rs`).
-//! - It polls its rings only when no task is ready. A busy task must call [`yield_now`], which goes through the ring.
-//!   Returning `Pending` once would still starve the sockets.
+//! - It polls its rings only when no task is ready. So a busy task must call [`yield_now`], which waits until the rings
+//!   have been polled. An ordinary yield (returning `Pending` once) leaves the task ready and starves the sockets.
 //! - Before each sleep it interrupts the other cores to support cross-thread wakers: see `barrier.rs`.
 //! - Its first sleep stalls for tens of milliseconds (membarrier registration). [`spawn`] returns after that stall.
 //! - Dropping an executor does not drop its tasks. So this module cancels and drops every task from [`spawn_local`] at
@@ -301,9 +302,9 @@ fn work(
     started: &flume::Sender<Result<(), StartError>>,
     finished: &flume::Sender<()>,
 ) {
-    // The guard and the channels live outside the future, because a panic in another task leaks the future.
+    // Keep the guard and the channels outside the future: a panic in another task leaks everything in the future.
     let guard = PanicGuard::default();
-    // Without the filter the executor is correct, but slower.
+    // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
     if let Err(error) = barrier::spare_others() {
         tracing::debug!(
             target: "server",
@@ -322,7 +323,7 @@ fn work(
         glommio::timer::sleep(Duration::from_millis(1)).await;
         let tick = spawn_raw(keep_ticking(settings.tick));
         let _ = started.send(Ok(()));
-        // This blocks the thread. Between two jobs no task has work to do.
+        // `recv` blocks the thread. That is harmless, because no task has work to do between two jobs.
         while let Ok(job) = jobs.recv() {
             guard.alarm.set(job.alarm.as_ref().map(Alarm::guard));
             drop(job.alarm);
@@ -340,7 +341,7 @@ async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, ear: Socket, make: imp
     make().await;
     drop_all_tasks().await;
     hear.cancel().await;
-    // Run one more turn to cancel the dropped tasks' operations before the rings become idle or are destroyed.
+    // Sleep briefly, so that glommio cancels the I/O of the dropped tasks before the rings go idle or are destroyed.
     glommio::timer::sleep(Duration::from_millis(1)).await;
     Local::uninstall();
 }
@@ -360,7 +361,7 @@ fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
         (glommio::GlommioError::ReactorError(glommio::ReactorErrorKind::MemLockLimit(limit, _)), _) => {
             StartError::LockedMemory { name: name.to_owned(), limit }
         }
-        // The same error after glommio has converted it to io::Error, which keeps only the text.
+        // This is also a MemLockLimit error, but glommio has converted it to io::Error, which keeps only the text.
         (glommio::GlommioError::IoError(error), _) if error.to_string().starts_with("MemLockLimit") => {
             let limit = limits::locked_memory().map_or(0, |limit| limit.soft);
             StartError::LockedMemory { name: name.to_owned(), limit }
@@ -371,7 +372,7 @@ fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
         (error, Some(core)) if is_einval(&error) => {
             StartError::Core { name: name.to_owned(), core, message: error.to_string() }
         }
-        // Some kernels count the rings of all of this user's processes against the limit of locked memory.
+        // ENOMEM may mean too little locked memory: some kernels count the rings of all of this user's processes.
         (glommio::GlommioError::IoError(source), _)
             if matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE)) =>
         {
@@ -417,7 +418,8 @@ pub async fn sleep(duration: Duration) {
 }
 
 /// Lets all other ready tasks run and lets glommio poll the rings. glommio polls only when all tasks are waiting, so
-/// this task waits for a wake-up that the executor sends to itself through the ring. That takes a few microseconds.
+/// the calling task must really wait. It waits for a wake-up that the executor sends to itself through the ring, which
+/// takes a few microseconds.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -443,8 +445,8 @@ pub struct Shift {
 }
 
 impl Shift {
-    /// A task yields after running this long. With a limit of 1 ms, the yields reduced the throughput of pipelined
-    /// writes by 7 %.
+    /// A task yields after running this long. A shorter limit costs throughput: with 1 ms, pipelined writes were 7 %
+    /// slower.
     const MAX: Duration = Duration::from_millis(8);
 
     /// Adds `duration` to the run time and yields if that reaches the limit. Returns whether it yielded.
@@ -463,8 +465,8 @@ impl Shift {
     }
 }
 
-/// Returns the future's output and whether it was ever pending. If it never was, no other task ran and no ring was
-/// polled.
+/// Returns the future's output and whether the future was ever pending. If it was never pending, no other task ran and
+/// no ring was polled in the meantime.
 pub async fn waiting<T>(future: impl Future<Output = T>) -> (T, bool) {
     let mut future = pin!(future);
     let mut has_waited = false;
@@ -494,15 +496,15 @@ fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
     glommio::spawn_local_into(future, queue).unwrap_or_else(|error| panic!("the current queue is gone: {error}"))
 }
 
-/// The slot for tasks that wait for space in a full inbox.
+/// The bell slot that wakes tasks waiting for space in a full inbox.
 const ROOM_SLOT: u32 = 0;
-/// The slot for tasks that have yielded.
+/// The bell slot that wakes tasks that have yielded.
 const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
 thread_local! {
-    /// `ManuallyDrop` is needed after a panic. glommio's reactor is then gone before the thread locals are dropped, and
-    /// dropping glommio's handles without it would abort the process.
+    /// `ManuallyDrop` keeps this state from being dropped after a panic. In that case glommio's reactor is destroyed
+    /// before the thread locals. Dropping glommio's handles without a reactor would abort the process.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
 }
 
@@ -514,8 +516,8 @@ pub(crate) struct Local {
     yielding: RefCell<Vec<Waker>>,
     /// Counts the wake-ups of [`YIELD_SLOT`].
     turn: Cell<u64>,
-    /// Counts the wake-ups by the bell that arrived through the ring. If this count changes, the rings have been
-    /// polled.
+    /// Counts how often the executor waited for its bell and was then woken through the ring. A change in this count
+    /// shows that glommio has polled the rings.
     looks: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
     next_task: Cell<u64>,

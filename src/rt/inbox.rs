@@ -5,15 +5,15 @@
 //! triggers a wake-up only if the receiver is about to wait. So a batch costs one wake-up, or none if the receiver is
 //! busy.
 //!
-//! The first wait determines how senders wake the receiver from then on. The receiver can be an executor's task
-//! ([`Receiver::recv_many`]), a plain thread ([`Receiver::recv_many_blocking`]), or a thread that sleeps in an io_uring
-//! ([`Receiver::attach_doorbell`]).
+//! The receiver can be an executor's task ([`Receiver::recv_many`]), a plain thread ([`Receiver::recv_many_blocking`]),
+//! or a thread that sleeps in an io_uring ([`Receiver::attach_doorbell`]). Each kind is woken differently. The first of
+//! these calls binds the inbox to that kind of receiver permanently.
 //!
 //! A full inbox applies back-pressure: [`Sender::try_send`] returns the message, [`Sender::send`] suspends the task,
 //! and [`Sender::send_blocking`] blocks the thread. All waiting tasks are woken when the receiver takes a message.
 //!
-//! An inbox closes when either side is dropped, or through [`Sender::close`]. The latter exists because a panic can
-//! leak the receiver.
+//! An inbox closes when its receiver or its last sender is dropped. A sender can also close it with [`Sender::close`].
+//! That method is needed because a panic can leak the receiver, which is then never dropped.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -73,8 +73,8 @@ struct Shared {
     waiting: AtomicBool,
     owner: OnceLock<Owner>,
     senders: AtomicUsize,
-    /// A sending task is waiting for space. The task sets this before its last attempt to send, for the same reason as
-    /// with `waiting`.
+    /// A sending task is waiting for space. The task sets this flag before its last attempt to send. So either that
+    /// attempt finds space, or the receiver sees the flag when it frees space.
     room_wanted: AtomicBool,
     room: Mutex<Vec<Arc<Bell>>>,
     /// The inbox accepts no more messages.
@@ -154,7 +154,7 @@ impl<T: Send> Sender<T> {
                 }
                 if !last_try {
                     self.want_room(cx);
-                    // The receiver may still be asleep after `send_without_waking` filled the inbox.
+                    // Wake the receiver to free space. It may be asleep if `send_without_waking` filled the inbox.
                     self.wake();
                 }
             }
@@ -335,7 +335,7 @@ impl<T: Send> Receiver<T> {
             }
             match limit {
                 None => thread::park(),
-                // May end early without a message: the caller's limit is an upper bound.
+                // The park may end early without a message. That is allowed, because `limit` is only a maximum.
                 Some(limit) => {
                     thread::park_timeout(limit);
                     parked_out = true;
@@ -348,7 +348,7 @@ impl<T: Send> Receiver<T> {
     /// [`Receiver::try_recv_many`].
     ///
     /// # Panics
-    /// If the inbox is bound already.
+    /// If the inbox is already bound to a task, a thread or another doorbell.
     pub fn attach_doorbell(&mut self, bell: &Doorbell) {
         let owner = Owner::Slot { bell: Arc::clone(&bell.0), slot: DOORBELL_SLOT };
         assert!(self.shared.owner.set(owner).is_ok(), "an inbox is attached twice");
@@ -433,7 +433,7 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// The one slot of a ring's bell.
+/// The bell of a thread that sleeps in its own io_uring uses only this slot.
 const DOORBELL_SLOT: u32 = 0;
 
 /// A handle that wakes a thread sleeping in its io_uring ([`Receiver::attach_doorbell`]). It can be cloned and used

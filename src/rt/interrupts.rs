@@ -5,14 +5,15 @@
 //! of the two commands of a durable write. Disks with one queue per core (most NVMe) interrupt the submitting core, so
 //! any core will do.
 //!
-//! The data comes from /sys and /proc, and may be missing. The result can become stale (`irqbalance`), which only
-//! brings back the extra wake-up.
+//! The data comes from /sys and /proc, and may be missing. The result can become stale if `irqbalance` moves the
+//! interrupt to another core. A stale result is harmless, except that disk I/O again costs the extra wake-up.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Search depth through stacked devices (device mapper, software RAID), and from a disk up to its controller.
+/// The maximum number of levels that are searched. It applies to stacked devices (device mapper, software RAID), and to
+/// the path from a disk up to its controller.
 const DEPTH_MAX: usize = 4;
 
 /// The core that handles the interrupts of `folder`'s disk, if there is exactly one. The folder need not exist yet.

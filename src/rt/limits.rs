@@ -91,8 +91,9 @@ pub fn spawn_thread<T: Send + 'static>(
     })
 }
 
-/// Resets the inherited time slice, and adopts the affinity of the main thread, which this program never pins. On
-/// failure the thread keeps its parent's cores, which is only slower.
+/// Undoes the scheduling settings that a new thread inherits from its parent. Resets the time slice, and copies the CPU
+/// affinity of the main thread, which this program never pins. On failure the thread keeps its parent's cores, which is
+/// only slower.
 fn forget_inherited() {
     set_turn(0);
     // SAFETY: an all-zero cpu_set_t is valid, and the calls read and write at most its size.

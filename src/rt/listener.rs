@@ -1,7 +1,8 @@
-//! A TCP listener whose accepted connections are plain descriptors, so that one executor accepts and others serve.
+//! A TCP listener that returns accepted connections as plain descriptors. One executor can therefore accept connections
+//! and pass them to other executors.
 //!
-//! glommio's listener sets SO_REUSEPORT, which lets a second server start on the same port without an error. It can
-//! also lose a connection when an accept is canceled.
+//! glommio's own listener is not used, for two reasons. It sets SO_REUSEPORT, which lets a second server start on the
+//! same port without an error. It can also lose a connection when an accept is canceled.
 
 use std::future::poll_fn;
 use std::io;
@@ -75,7 +76,8 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// A lower bound on the process's open files, because this connection got the lowest free descriptor.
+    /// A lower bound on the number of files that the process has open. The kernel gave this connection the lowest free
+    /// descriptor, so all lower descriptors were in use.
     pub fn files_open_min(&self) -> u64 {
         u64::from(self.fd.as_raw_fd().unsigned_abs()) + 1
     }
@@ -83,7 +85,7 @@ impl Accepted {
 
 fn listen(addr: SocketAddr, backlog: u32, is_beside: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
-    // REUSEADDR: a restart need not wait for old connections to leave TIME_WAIT. Two listeners still exclude each other.
+    // With SO_REUSEADDR, a restart need not wait for TIME_WAIT to end. A second listener on the port still fails.
     socket.set_reuse_address(true)?;
     if addr.is_ipv6() {
         socket.set_only_v6(!addr.ip().is_unspecified())?;
@@ -122,7 +124,7 @@ impl Listener {
     /// between a wildcard address and a specific one. Closing this listener first would leave no open port if the new
     /// bind failed.
     pub fn bind_beside(&self, addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
-        // Both sockets need SO_REUSEPORT, but only for the bind: a second server must find the port in use.
+        // Both sockets need SO_REUSEPORT for the bind. Clear it afterwards, so that no second server can bind the port.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
         // Ignore errors: if setting the option worked, clearing it works too.
         let _ = self.socket.set_reuse_port(false);
@@ -217,9 +219,9 @@ impl PortReservation {
 
 /// Waits until the unconnected socket `fd` is readable. For a listener, that means a connection is pending.
 ///
-/// glommio has no public API for this, so `fd` is wrapped in a glommio stream. The stream arms a poll when it adopts a
-/// descriptor, and tries to receive only after the poll completes. On a listener that receive fails, and the failure
-/// shows that the socket is readable. `fd` is closed with the stream.
+/// glommio has no public API to wait for readability, so `fd` is wrapped in a glommio stream. The stream arms a poll
+/// when it adopts a descriptor, and tries to receive only after the poll completes. On a listener that receive always
+/// fails. The failure thus shows that the poll completed, so the socket is readable. Dropping the stream closes `fd`.
 async fn readable(fd: OwnedFd) {
     // SAFETY: the descriptor is open, and the stream becomes its only owner.
     let mut stream = unsafe { TcpStream::from_raw_fd(fd.into_raw_fd()) };
@@ -246,7 +248,7 @@ mod tests {
     fn a_port_is_opened_beside_its_own_and_by_nobody_else() {
         for (all, one) in [("0.0.0.0:0", "127.0.0.1"), ("[::]:0", "127.0.0.1")] {
             let Ok(all) = Listener::bind(all.parse().expect("an address"), 16) else {
-                // This machine has no IPv6.
+                // Skip the IPv6 case if this machine has no IPv6.
                 continue;
             };
             let port = all.local_addr().port();

@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The owner writes a new file, and a log shipper in the owner's group may read it.
+/// The permissions of a new file. The owner may write it, and a log shipper in the owner's group may read it.
 const MODE: u32 = 0o640;
 
 /// When a file is rotated, and how many old files stay.
@@ -73,8 +73,8 @@ impl LogFile {
         Ok(metadata.len())
     }
 
-    /// Renames the file to the first backup. Later backups move up only as far as the first gap, so that retrying a
-    /// failed rotation deletes no further backup.
+    /// Renames the file to the first backup (`.1`). To make space, `.1` becomes `.2`, and so on, but only up to the
+    /// first unused number. So if a failed rotation is retried, the retry does not delete another backup.
     fn rotate(&self, backups: u32) -> io::Result<()> {
         let backup = |number: u32| self.path.with_added_extension(number.to_string());
         let last = (1..backups).find(|number| !backup(*number).exists()).unwrap_or(backups);

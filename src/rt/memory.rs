@@ -34,8 +34,8 @@ impl Usage {
 /// The limits of this process.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// The machine's memory, or a control group's limit if that is lower. That group may not be visible to this
-    /// process.
+    /// The machine's memory in bytes, or a control group's limit if that is lower. The limit may come from an ancestor
+    /// group that this process cannot see.
     machine: u64,
     /// The files that hold the limits of the process's control groups. These limits may change at run time.
     groups: Vec<PathBuf>,
@@ -120,11 +120,11 @@ fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
             continue;
         }
         let Some((root, mounted)) = mounts.lines().find_map(|line| group_mount(line, is_v2)) else { continue };
-        // In a container, the mount's root may be the group itself, so the path may not be below that root.
+        // In a container, the mount's root may be the group itself. If `path` is not below that root, use the root.
         let below = Path::new(path).strip_prefix(&root).unwrap_or_else(|_| Path::new(""));
         let own = mounted.join(below);
         if is_v2 {
-            // Each ancestor has a limit of its own.
+            // The limits of all ancestor groups also apply to this process.
             let ancestors = own.ancestors().take_while(|folder| folder.starts_with(&mounted));
             // Ignore `memory.high`, because exceeding it only slows the process down.
             files.extend(ancestors.map(|folder| folder.join("memory.max")));

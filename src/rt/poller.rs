@@ -1,8 +1,8 @@
 //! epoll for the load generator: one thread, many plain sockets, and timeouts in nanoseconds.
 //!
 //! Events are edge-triggered. After an event, the caller must read until a read is short, and write until the socket is
-//! full. Waits use `epoll_pwait2` (Linux 5.11), because milliseconds are too coarse for requests that are due every few
-//! microseconds.
+//! full. Waits use `epoll_pwait2` (Linux 5.11), which takes a timeout in nanoseconds. The milliseconds of `epoll_wait`
+//! are too coarse for requests that are due every few microseconds.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn nobody_listens() {
-        // A port that was free a moment ago.
+        // Bind a free port and close it at once, to get an address without a listener.
         let address = TcpListener::bind("127.0.0.1:0").expect("listens").local_addr().expect("known");
         let refused = match connect(address) {
             Err(error) => error,

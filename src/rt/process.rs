@@ -10,7 +10,7 @@ use super::memory::{self, Memory};
 
 /// Eight random bytes for values that must be unpredictable or unique, such as hash seeds and log ids.
 pub fn random() -> u64 {
-    // std seeds its keys from the kernel once per thread, and increments them for each `RandomState`.
+    // std seeds `RandomState` from the kernel once per thread and changes the seed for each instance, so hashes differ.
     RandomState::new().build_hasher().finish()
 }
 

@@ -47,7 +47,7 @@ impl Disk for ReadOnlyFolder {
     fn list(&mut self) -> Result<Vec<FileEntry>, DiskError> {
         let of_folder = |error: io::Error| failed("listing", &self.folder.display().to_string(), 0, &error);
         let mut entries = Vec::new();
-        // A dangling symbolic link may point to a volume that is not mounted.
+        // Do not treat a dangling symbolic link as an empty folder: it may point to a volume that is not mounted.
         let may_be_missing = self.may_be_missing && !self.folder.is_symlink();
         let found = match fs::read_dir(&self.folder) {
             Err(error) if may_be_missing && error.kind() == io::ErrorKind::NotFound => return Ok(entries),
@@ -65,7 +65,7 @@ impl Disk for ReadOnlyFolder {
                 Err(error) if error.kind() != io::ErrorKind::NotFound || entry.path().is_symlink() => {
                     return Err(failed("stat", &entry.file_name().to_string_lossy(), 0, &error));
                 }
-                // A running server may have removed the file since the folder was listed.
+                // Skip the entry. A running server may have removed the file since the folder was listed.
                 Ok(_) | Err(_) => {}
             }
         }

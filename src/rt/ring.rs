@@ -23,23 +23,28 @@
 //! | pwrite, fdatasync, no ring | 91 - 111 | 125 |
 //! | ring: write alone | 62 | 64 |
 //!
-//! So on devices that cannot write through, a short durable write bypasses the ring and uses blocking system calls.
-//! Blocking does no harm: records that arrive meanwhile must wait for the next write anyway. The completions of
-//! background work (a snapshot slice, a new segment) can be collected later. A system call also has the advantage that
-//! it completes on the caller's core. A ring write completes in a worker thread on the core that handles the interrupt.
+//! Based on these measurements, a short durable write bypasses the ring on devices that cannot write through their
+//! cache. It uses blocking system calls instead. Blocking does no harm: records that arrive meanwhile must wait for the
+//! next write anyway. The completions of background work (a snapshot slice, a new segment) can be collected later. A
+//! system call also has the advantage that it completes on the caller's core. A ring write completes in a worker thread
+//! on the core that handles the interrupt.
 //!
-//! Writes longer than `CALL_LEN_MAX` use the ring, so that the log can compute the next frame's CRCs meanwhile. This
-//! pays off only for long writes: the CRCs of 100 KiB take 20 us, but those of 1 MiB take 200 us, compared with 600 us
-//! for writing it.
+//! Writes longer than `CALL_LEN_MAX` always use the ring, so that the log thread can compute the next frame's CRCs
+//! during the write. This overlap pays off only for long writes. Computing the CRCs of 100 KiB takes just 20 us. For 1
+//! MiB it takes 200 us, and writing 1 MiB takes 600 us.
 //!
-//! An fsync through the ring runs in a worker thread and costs two thread switches. That suits a background sync
-//! ([`Operation::Sync`]), but not a commit. io_uring's registered buffers and files are not used: the gain is smaller
-//! than the measurement noise, and `storage` could no longer use its own buffers. A durable write into blocks that were
-//! reserved but never written is slower (140 to 260 µs), so `storage` writes its segments in advance.
+//! An fsync through the ring runs in a worker thread and costs two thread switches. That is acceptable for a background
+//! sync ([`Operation::Sync`]), but too slow for a commit.
+//!
+//! io_uring's registered buffers and files are not used. Their gain is smaller than the measurement noise, and
+//! `storage` could no longer use its own buffers.
+//!
+//! A durable write is slower (140 to 260 µs) if its blocks were reserved but never written. So `storage` writes each
+//! log segment once in advance.
 //!
 //! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. The
-//! durability guarantees are the same. Data from a previous process is still read from the device, not from the page
-//! cache: see `drop_cache`.
+//! durability guarantees are the same. Data that a previous server process wrote is still read from the device, because
+//! `drop_cache` first evicts it from the page cache.
 //!
 //! **Two folders.** If snapshots are kept apart from the log ([`Options::snapshot_folder`]), a file's name determines
 //! its folder ([`is_beside_snapshots`]). Each folder is locked and tested separately at startup, and has its own
@@ -80,7 +85,8 @@ const PROBE_FILE: &str = ".zoo-server.probe";
 /// Size of the ring: enough for all in-flight operations and the doorbell, with a margin.
 const ENTRIES: u32 = 64;
 const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
-/// The user data of the doorbell's poll. Operations use their index in `under_way`.
+/// The `user_data` value that identifies the doorbell's poll in the ring. For a disk operation, `user_data` is the
+/// operation's index in `under_way`.
 const BELL_DATA: u64 = u64::MAX;
 /// The longest durable write that may bypass the ring. See the module documentation.
 const CALL_LEN_MAX: usize = 128 << 10;
@@ -192,15 +198,16 @@ impl Ring {
             this.probe(folder)?;
             let folder = &mut this.folders[folder];
             if !folder.direct && options.durability.is_none() {
-                // With the page cache, RWF_DSYNC is just a sync in a worker thread of the ring.
+                // Without O_DIRECT, RWF_DSYNC only moves the sync to a kernel worker thread. So sync on this thread.
                 folder.durability = Durability::WriteThenSync;
             }
         }
         Ok(this)
     }
 
-    /// If there are two folders, fails if a file is in the wrong one. Recovery would miss that file. If it holds the
-    /// epochs, the server could then accept a second leader for an epoch that it has already accepted.
+    /// If the log and the snapshots have separate folders, fails if a file is in the wrong folder. Recovery would miss
+    /// that file. If the missed file stores the epochs, the server could accept a second leader for an epoch that it
+    /// has already accepted.
     fn check_names(&self, folder: usize) -> Result<(), OpenError> {
         let [log, snapshots] = &self.folders[..] else { return Ok(()) };
         let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };
@@ -208,7 +215,7 @@ impl Ring {
         let mut files = Vec::new();
         for entry in fs::read_dir(&here.path).map_err(failed)? {
             let Ok(file) = entry.map_err(failed)?.file_name().into_string() else { continue };
-            // The operator may keep unrelated files in the snapshot folder.
+            // Check only the server's own file names: the operator may keep unrelated files in the snapshot folder.
             let is_misplaced = match folder {
                 0 => is_beside_snapshots(&file),
                 _ => segment_sequence(&file).is_some() || file == MARKER_NAME,
@@ -423,8 +430,8 @@ impl Ring {
                 let result = match usize::try_from(result) {
                     Ok(written) if written == block.len() => Ok(()),
                     Ok(written) => {
-                        // A short write usually means a full disk, but the kernel reports that error only when the rest
-                        // is written. The rest is written without RWF_DSYNC, so it needs a sync.
+                        // A short write usually means a full disk. Write the rest, so that the kernel reports the
+                        // error. If that write succeeds, it still needs a sync, because it does not use RWF_DSYNC.
                         sync |= durable;
                         target.write_all_at(&block.bytes()[written..], offset + written as u64)
                     }
@@ -455,7 +462,7 @@ impl Ring {
             }
             Kind::Free => {
                 let result = match -result {
-                    // Not all file systems and kernels can punch holes, and some need free space for it.
+                    // Ignore these errors: some file systems and kernels cannot punch holes, or need free space for it.
                     ..=0 | libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL | libc::ENOSPC | libc::EDQUOT => Ok(()),
                     error => Err(disk_error("free", name, 0, &io::Error::from_raw_os_error(error))),
                 };
@@ -475,7 +482,7 @@ impl Ring {
     fn complete_remove(&mut self, token: u64, name: &str, result: i32, done: &mut Vec<Completion>) {
         let result = match -result {
             ..=0 => Ok(()),
-            // Before Linux 5.11, io_uring cannot unlink files.
+            // Before Linux 5.11, io_uring cannot unlink files, so use a blocking call.
             libc::EINVAL => self.remove(name),
             error => Err(disk_error("remove", name, 0, &io::Error::from_raw_os_error(error))),
         };
@@ -559,7 +566,7 @@ impl Disk for Ring {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     Err(error) => return Err(failed(error)),
                 };
-                // The server's file names are always UTF-8.
+                // Skip names that are not UTF-8, because they cannot be files of this server.
                 let Ok(name) = entry.file_name().into_string() else { continue };
                 // Skip names that belong in the other folder.
                 let is_here = self.folder_of(&name) == number;
@@ -734,7 +741,7 @@ impl Disk for Ring {
         // The next `wait` reports any error.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
-            // Reset the eventfd, or it would end the next pause too. `wait` still sees the bell's bits.
+            // Reset the eventfd, or the next pause would end at once. The bell's slots stay set, so `wait` sees them.
             self.bell.silence();
         }
         self.bell.disarm();
@@ -793,7 +800,7 @@ fn finish_read(file: &File, offset: u64, buffer: &mut [u8], mut filled: usize) -
             Ok(0) => break,
             Ok(len) => filled += len,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            // The file ends within a block, and O_DIRECT rejects the unaligned offset.
+            // Treat this as the end of the file. If a file ends within a block, O_DIRECT rejects the next offset.
             Err(_) if !filled.is_multiple_of(BLOCK_LEN) => break,
             Err(error) => return Err(error),
         }

@@ -42,8 +42,8 @@ impl Scratch {
         }
         self.file.write_all_at(bytes, self.written)?;
         if self.written / SYNC_EVERY != end / SYNC_EVERY {
-            // One large writeback would stall the log. Syncing in steps with pauses uses at most half of the device's
-            // time.
+            // Sync in small steps, because one large writeback would stall the transaction log. Then sleep as long as
+            // the sync took, which leaves at least half of the device's time to the log.
             let begun = Instant::now();
             self.file.sync_data()?;
             thread::sleep(begun.elapsed());

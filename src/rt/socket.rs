@@ -5,9 +5,9 @@
 //! kernel's buffer is full. Reads and writes are independent: a task that waits for requests does not block a task that
 //! writes responses.
 //!
-//! glommio's stream does the polling. It calls recv(2) first, and arms the next poll as soon as a read does not fill
-//! the buffer. So a read costs one system call, plus one ring entry. That entry adds no system call, because the
-//! executor submits its ring anyway.
+//! The polling is done by glommio's stream type. It calls recv(2) first, and arms the next poll as soon as a read does
+//! not fill the buffer. So a read costs one system call, plus one ring entry for the poll. That entry adds no system
+//! call, because the executor submits its ring anyway.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -69,7 +69,7 @@ impl Stream {
         if own.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        // Errors are ignored, as in `adopt`.
+        // Ignore errors: this fails if the connection was already reset, which the first read reports.
         let _ = stream.set_nodelay(true);
         open_sockets::register(stream.as_raw_fd());
         Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })

@@ -36,10 +36,12 @@ const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The timeout for waiting on an address change while no port has to be retried.
+/// How long to wait for an address change when no port has to be retried. Nothing happens at this timeout: the wait
+/// just starts again.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// This server's client addresses, from its line in the configuration. `None` keeps the current address.
+/// This server's client addresses, from its line in the configuration. A field that is `None` leaves that port at its
+/// current address.
 #[derive(Clone, Debug)]
 pub(super) struct ClientPlaces {
     /// The plaintext address.
@@ -192,15 +194,16 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// A client is accepted only if the number of open files then stays within this limit. The limit is at least three
-    /// quarters of the process's limit.
+    /// The number of open files up to which clients are accepted: the process's limit minus a reserve for the server's
+    /// own files. The reserve is at most a quarter of the process's limit.
     fn files_with_clients(&self) -> u64 {
         self.files - FILES_RESERVED.min(self.files / 4)
     }
 }
 
-/// Guard for a connection that is already counted but has not reached its shard. When a port moves, its accepting task
-/// is dropped, and this guard then removes the connection from the counts.
+/// Guard for a connection that counts towards the connection limits but has not reached its shard yet. If the port
+/// moves at that moment, the accepting task is dropped together with the connection. This guard then removes the
+/// connection from the counts.
 struct Counted<'a> {
     shared: &'a SharedCounts,
     shard: u8,
@@ -335,7 +338,7 @@ mod tests {
         on_executor("port-wrong", || async {
             let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
             for _ in 0..2 {
-                // This address is reserved for documentation, so no machine has it.
+                // This address is reserved for documentation, so no machine can listen on it.
                 let error = entrance.move_to("192.0.2.1").await.expect_err("not ours");
                 assert!(error.contains("no such address on this machine"), "{error}");
                 assert!(entrance.serves([127, 0, 0, 1]).await);

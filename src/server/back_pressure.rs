@@ -1,15 +1,16 @@
 //! Decides how a shard treats a client that does not read its responses. It does no I/O, so the simulator runs it too.
 //!
-//! A client may send many requests before it reads the first response, and it pings while it reads slowly. At 1 MiB of
-//! unsent responses, the shard stops executing the client's requests, but still reads up to 8 MiB of them. If the
-//! client sends more, the shard resumes until 16 MiB of responses are unsent. Further requests stay in the socket,
-//! where their arrival still counts as a heartbeat.
+//! A client may send many requests before it reads the first response, and it keeps sending pings while it reads
+//! slowly. At 1 MiB of unsent responses, the shard stops executing the client's requests, but still reads and buffers
+//! up to 8 MiB of them. If the client fills that buffer too, the shard executes requests again until 16 MiB of
+//! responses are unsent. Further requests stay unread in the socket, but their arrival still counts as a heartbeat.
 
 /// A connection's requests are not executed while this many response bytes are unsent.
 const OUT_PAUSE_BYTES: usize = 1 << 20;
 
-/// The higher limit for a client that has also sent [`READ_AHEAD_MAX`] of requests. It probably sends all its requests
-/// before it reads a response, so the lower limit would cause a deadlock.
+/// The higher limit on unsent responses, for a client that also has [`READ_AHEAD_MAX`] bytes of requests waiting. Such
+/// a client probably sends all its requests before it reads a response. With the lower limit, the client and the server
+/// would wait for each other forever.
 const OUT_AHEAD_BYTES: usize = 16 << 20;
 
 /// Maximum bytes of requests that are read ahead while the client is not reading its responses.

@@ -20,11 +20,11 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// `observation` must be that of `dump`, which lists the sessions.
+    /// `observation` must have been gathered for the `dump` command, so that it includes the list of sessions.
     pub fn new(observation: Observation) -> Self {
         let Observation { version, replica, status, .. } = observation;
-        // The replica's session list can be a few transactions newer than the tree, and so lack sessions that have just
-        // ended. Add the owners of all ephemerals, because an ephemeral without its session would never be deleted.
+        // The session list can be slightly newer than the tree, so it may lack sessions that have just ended. Add the
+        // owners of all ephemerals, because an ephemeral without its session would never be deleted.
         let timeout_ms = status.about.conf.timeout_min_ms.cast_signed();
         let mut sessions: BTreeMap<_, _> = version.ephemeral_sessions().map(|session| (session, timeout_ms)).collect();
         sessions.extend(replica.iter().flat_map(|report| &report.sessions).map(|one| (one.session, one.timeout_ms)));

@@ -93,8 +93,8 @@ pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The time span of the log core's last slow step. It is cleared when a slow write is reported, because that write
-    /// explains the delay.
+    /// The time span of the log core's last slow step, until that step is reported. If a slow write is reported first,
+    /// the span is cleared, because the same disk stall explains both delays.
     step: Option<Range<Instant>>,
 }
 
@@ -139,8 +139,8 @@ impl SlowOperations {
         }
     }
 
-    /// Called when no write is in progress. Returns the time span of any other slow operation, such as creating a
-    /// segment, saving epochs or renaming files.
+    /// Called when no write is in progress. If an operation other than a write was slow, returns its time span.
+    /// Examples are creating a segment, saving epochs and renaming files.
     pub fn settled(&mut self, clock: impl FnOnce() -> Instant) -> Option<Range<Instant>> {
         let span = self.step.take()?;
         if let Some(unsaid) = self.take_warning(clock()) {
@@ -217,8 +217,8 @@ mod tests {
         assert!(hangs.note_slow(ended..ended + 30 * MS), "the next one was not");
     }
 
-    /// A step of the log core blocks while an earlier write is still in flight. The replica may notice either operation
-    /// first.
+    /// One disk stall delays both a step of the log core and an earlier write that is still in flight. The stall must
+    /// count once, whichever operation the replica notices first.
     #[test]
     fn operations_that_share_a_stall_count_once_in_any_order() {
         let (write, step) = (Instant(5_000_000), Instant(5_000_300));

@@ -30,7 +30,8 @@ const STATE_PIECE_BYTES: usize = 1 << 20;
 /// peer that reaches the quorum port can request a stream.
 const STREAMS_MAX: usize = 32;
 
-/// A learner of this rank gets a stream only while the number of running streams is below the returned limit.
+/// The stream limit for a learner of this rank (voter, observer or unknown server). The learner gets a stream only
+/// while fewer streams than this are running.
 const fn streams_max(rank: LearnerRank) -> usize {
     match rank {
         LearnerRank::Voter => STREAMS_MAX,
@@ -144,7 +145,7 @@ fn send_log(folder: PathBuf, after: Zxid, through: Zxid, pieces: &Sender<Piece>)
     let result = read_between(&mut ReadOnlyFolder::new(&folder), after, through, |records| {
         let mut packets = Vec::new();
         records.for_each(|record| put_committed(&mut packets, record.zxid, record.payload));
-        // The connection may have ended.
+        // The send fails if the learner's connection has ended. Reading then stops.
         is_wanted = packets.is_empty() || pieces.send_blocking(Piece::Bytes(packets)).is_ok();
         is_wanted
     });

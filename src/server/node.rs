@@ -51,13 +51,13 @@ const REPLICA_INBOX_MAX: usize = 1024;
 /// Maximum number of pending port changes. Each comes from a reconfiguration.
 const DOORMAN_INBOX_MAX: usize = 64;
 
-/// Capacity of the log's inbox. It must never fill up: the log blocks on the replica, so the replica must not block on
-/// the log.
+/// Capacity of the log thread's inbox, which must never fill up. The log thread blocks when the replica's inbox is
+/// full. If the replica could also block on the log thread's inbox, the two could deadlock.
 ///
 /// The capacity covers the worst case, a hanging disk. A follower then keeps appending one batch per turn, and so does
-/// a leader whose followers form a quorum without it. Each batch uses at least one block of the space that the log has
-/// granted, and that space never exceeds two segments. So the number of blocks in two segments bounds the number of
-/// batches. Few other commands can be pending. Unused capacity takes no memory.
+/// a leader whose followers form a quorum without it. But the replica may only fill the disk space that the log has
+/// granted it, which is at most two segments. Each batch uses at least one block of that space, so there are at most as
+/// many batches as two segments have blocks. Few other commands can be pending. Unused capacity takes no memory.
 const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 
 /// Scheduler time slices for threads that share a core. A woken thread with a shorter slice runs at once, without
@@ -157,9 +157,9 @@ fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 
     Ok((doors, addresses))
 }
 
-/// Builds the in-memory history, which the leader uses to synchronize learners, from the newest log records. The zxid
-/// before the first record is unknown. So that record is not stored, and its zxid becomes the point after which the
-/// history starts.
+/// Builds the in-memory history, which the leader uses to synchronize learners, from the newest log records. A history
+/// must know the zxid that precedes its first entry, but that zxid is unknown for the oldest record. So the history
+/// omits the oldest record and starts after that record's zxid.
 fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
     match records.first() {
         Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
@@ -360,7 +360,7 @@ fn spawn_executors(
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
             let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
             match replica {
-                // In its own task, the replica would be dropped when this shard exits, before it notified the others.
+                // Share one task: a separate replica task would be dropped at shard exit, before notifying others.
                 Some(replica) => drop(zip(replica(), shard).await),
                 None => shard.await,
             }

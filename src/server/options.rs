@@ -191,8 +191,8 @@ pub struct PeerOptions {
     pub my_id: ServerId,
     /// All servers and their addresses.
     pub membership: Arc<Membership>,
-    /// This server and its addresses. They are needed even if `membership` omits the server because it is about to join
-    /// or was removed.
+    /// This server and its addresses. They are given separately because `membership` omits a server that is about to
+    /// join or was removed.
     pub own: Option<Member>,
     /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. Its
     /// members are needed to complete the reconfiguration.
@@ -256,7 +256,8 @@ fn memory_for_waiting() -> usize {
     usize::try_from(memory / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
 }
 
-/// The [`ShardOptions::queued_bytes_max`] for this number of shards. Always enough for several connections.
+/// The [`ShardOptions::queued_bytes_max`] for this number of shards. The result is always large enough for the queued
+/// requests of several connections.
 pub fn queued_bytes_max(shards: usize) -> usize {
     (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
 }
@@ -301,8 +302,8 @@ pub struct ShardOptions {
     pub sasl: Option<SaslOptions>,
     /// TLS for clients; `None`: disabled.
     pub tls: Option<TlsOptions>,
-    /// How long a connection may take to establish a session, and how long it may stay silent beyond its session
-    /// timeout.
+    /// How long a connection may take to establish a session. A connection with a session is closed if it stays silent
+    /// for its session timeout plus this time.
     pub sessionless_timeout: Duration,
     /// Whether clients may connect while this server leads (`leaderServes`).
     pub leader_serves: bool,

@@ -25,7 +25,7 @@ use crate::tree::{self, Version};
 /// The name of an upload that is not verified yet.
 const UPLOAD: &str = "restore.upload";
 
-/// Starts the name of a verified file. The rest of the name is the [`Plan`].
+/// The prefix of a verified file's name. The rest of the name encodes the [`Plan`].
 const STAGED: &str = "restore.staged.";
 
 /// The file may be at most this fraction (1/n) of the free memory. Verification builds a second tree, which is larger
@@ -111,7 +111,7 @@ pub fn finish(options: &Options) -> Result<Option<Outcome>, RestoreError> {
     let Some((path, plan)) = staging.staged()? else { return Ok(None) };
     let outcome = install(options, &path, plan)?;
     files::remove(&path)?;
-    // Recovery now builds the tree again on other threads, which cannot reuse the memory that this thread has freed.
+    // Return the freed memory to the system: recovery rebuilds the tree on other threads, which cannot reuse it.
     process::give_back_memory();
     Ok(Some(outcome))
 }
@@ -123,7 +123,7 @@ pub fn pending(options: &Options) -> Option<PathBuf> {
 
 /// Removes an upload that a crash has interrupted. The data folder must be locked, and no upload may be in progress.
 pub fn discard_upload(staging: &Staging) {
-    // There is usually no such file.
+    // Ignore the error: usually there is no such file.
     let _ = files::remove(&staging.path(UPLOAD));
 }
 

@@ -40,7 +40,7 @@ pub(super) struct Recovered {
     pub(super) transactions: u64,
     /// Size of the loaded snapshot in bytes.
     pub(super) snapshot_len: u64,
-    /// The time until the snapshot was read, and the rest of the recovery time.
+    /// How long it took to read the snapshot, and how long the rest of the recovery took.
     pub(super) snapshot_took: Duration,
     pub(super) log_took: Duration,
 }

@@ -21,7 +21,7 @@ use crate::wire::txn::TxnRecord;
 use super::options::Options;
 use super::storage_folder::{self, Reporter};
 
-/// Apache's `version-2` in `dataDir` and in `dataLogDir`.
+/// Apache's `version-2` folders, in `dataDir` and in `dataLogDir`.
 #[derive(Clone, Debug)]
 pub struct ApacheFolders {
     /// Snapshots and epochs.
@@ -168,13 +168,13 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     };
     import::install(disk, import, &recovered.log, options.storage.clone(), log_ids, &mut progress)
         .map_err(TakeoverError::Own)?;
-    // Recovery now builds the tree again on other threads, which cannot reuse the memory that this thread has freed.
+    // Return the freed memory to the system: recovery rebuilds the tree on other threads, which cannot reuse it.
     process::give_back_memory();
     Ok(())
 }
 
-/// The options for reading Apache's folder. A standalone server refuses a corrupted log. An ensemble member stops
-/// before the damage, because it can receive the missing part from the leader.
+/// The options for reading Apache's folder. A standalone server refuses a corrupted log. An ensemble member reads the
+/// log up to the corrupted record, because it can receive the rest from the leader.
 pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
     let damage = if options.ensemble.is_some() { Damage::StopBefore } else { Damage::Refuse };
     folder::Options { tree: options.tree, damage, trusts_empty }

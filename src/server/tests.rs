@@ -246,7 +246,7 @@ fn the_operator_is_told_how_long_everything_took() {
     const SETS: i32 = 10;
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
-    // The figures of both shards are merged.
+    // Use two shards, so that the test covers the merging of their metrics.
     options.cores.shards = vec![None, None];
     options.replica.shards = 2;
     options.shard.words = Whitelist::parse(Some("*"), false);
@@ -667,7 +667,7 @@ fn answers_behind_writes_are_made_as_they_are_taken() {
     while made() < GREEDY as u64 {
         assert!(begin.elapsed() < PATIENCE, "they are not answered");
     }
-    // Each `mntr` gives the shard a turn in which it could produce more responses.
+    // Ask repeatedly: each `mntr` gives the shard a turn in which it could wrongly produce more responses.
     let most = (0..200).map(|_| made()).max().expect("some looks");
     assert!(most < asked / 2, "{most} of {asked} answers were made for clients that take none");
     server.stop();

@@ -14,11 +14,13 @@ use crate::ids::ServerId;
 use crate::replica::message::{Condition, Standing};
 use crate::time::Instant;
 
-/// A server is not ready if a thread or the disk is late by this many ticks, which is the shortest session timeout.
+/// A server is not ready if a thread or the disk is late by this many ticks. The value equals the shortest session
+/// timeout.
 const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 
-/// A thread is stuck after this many ticks, which is the longest session timeout. A restart then loses nothing more.
+/// A thread counts as stuck after this many ticks, which is the longest session timeout. All sessions have timed out by
+/// then, so restarting the server does no further harm.
 const STUCK_TICKS: u32 = 20;
 const STUCK_MIN: Duration = Duration::from_secs(5);
 
@@ -147,7 +149,7 @@ mod tests {
         START + Duration::from_secs(seconds)
     }
 
-    /// With ticks of 2 s.
+    /// Creates the vitals of a server whose tick is 2 s.
     fn vitals(init_limit: u32, condition: Condition) -> Vitals {
         Vitals::new(&Options::in_folder(Path::new("/unused")), init_limit, condition, Arc::default(), START)
     }

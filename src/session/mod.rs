@@ -3,7 +3,8 @@
 //! It corresponds to Apache's `SessionTrackerImpl` and `ExpiryQueue`, but reads no clock: callers pass the time.
 //! Invariants:
 //! - A [closing](Sessions::set_closing) session is never touched, reopened or given a new owner.
-//! - Every other session is in a bucket no later than its deadline, so it outlives its timeout by at most a tick.
+//! - Every other session is in an expiry bucket that ends no later than the session's deadline. Deadlines are rounded
+//!   up to a whole tick, so a session outlives its timeout by at most a tick.
 //!
 //! In an ensemble only the leader expires sessions (Apache's `LeaderSessionTracker`). Learners track the committed
 //! sessions and report client activity to the leader (`LearnerSessionTracker`). The leader's table includes uncommitted
@@ -39,8 +40,9 @@ impl Owner {
     /// bits 32 to 55 are zero for a link, but hold a nonzero generation number for a client connection.
     const LEARNER: u64 = 0xFF << 56;
 
-    /// Replaces the owner of a queued request when its session moves. The request then fails, even if the session moves
-    /// back before the request is processed. No real connection has this value, because none has slot 2^32 - 1.
+    /// A placeholder that replaces the owner of a queued request when its session moves to another connection. The
+    /// request then fails, even if the session moves back before the request is processed. The value cannot belong to a
+    /// real connection, because no connection has the slot number 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
     /// Marks a request that the learner was not allowed to forward. It is rejected as if its session had moved, even if
@@ -89,8 +91,8 @@ struct Session {
 /// leader. Apache's limit allows 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// The `filed` value of a session that is in no bucket. Rescheduling queues a session only if its new bucket is earlier
-/// than `filed`. No bucket is earlier than this value, so such a session is never queued.
+/// The `filed` value of a session that is in no expiry bucket, as on a learner. Rescheduling only moves a session to a
+/// bucket earlier than `filed`. No bucket is earlier than 0, so such a session stays out of the expiry queue.
 const UNFILED: u64 = 0;
 
 /// One session in the output of `dump`.
@@ -378,8 +380,8 @@ impl Sessions {
     pub fn touch(&mut self, id: SessionId, heard: Instant) -> bool {
         let Some(session) = self.by_id.get_mut(&id).filter(|session| !session.closing) else { return false };
         let expires = self.queue.bucket(heard, session.granted_ms);
-        // The session moves only when its current bucket is due. That costs one move per timeout instead of one per
-        // touch.
+        // Only record the deadline. The session changes buckets when its current bucket is due, which costs one move
+        // per timeout instead of one per touch.
         session.expires = session.expires.max(expires);
         if self.duty == Duty::Learner && !std::mem::replace(&mut session.touched, true) {
             self.touched.push(id);
@@ -488,8 +490,8 @@ impl Sessions {
     pub fn expire_next(&mut self, now: Instant) -> Option<SessionId> {
         while let Some((bucket, id)) = self.queue.pop_due(now) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
-            // Skip closing sessions, unless the close was inherited from an earlier leader or run. Also skip stale
-            // entries.
+            // Skip stale bucket entries, and sessions that are already being closed. A partly closed session
+            // (`ENDING_MS`) is not skipped, because an earlier leader or run left its close unfinished.
             let ends_anyway = session.closing && session.timeout_ms != ENDING_MS;
             if ends_anyway || session.filed != bucket {
                 continue;

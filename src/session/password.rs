@@ -86,9 +86,9 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// Marks an id that encodes a key generation: the two bits below the server id are `01`. In other ids these bits are
-/// part of a timestamp. Apache's ids reach this pattern only after nine years of uptime, and those of our earlier
-/// releases only in the year 2048.
+/// Marks a session id that encodes a key generation: the two bits below the server id are `01`. In other ids these bits
+/// are part of a timestamp, so they could match by accident. That happens to Apache's ids only after nine years of
+/// uptime, and to the ids of our earlier releases only in the year 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
 /// Position of the six generation bits.

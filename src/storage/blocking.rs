@@ -10,7 +10,7 @@ const TOKEN: u64 = 2;
 pub(crate) fn read_range(disk: &mut dyn Disk, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, StorageError> {
     let file = disk.open(name)?;
     let result = disk.len(file).and_then(|file_len| {
-        // `len` may be a generous limit, which a process under `ulimit -v` cannot allocate.
+        // Allocate no more than the file holds: `len` may be too large to allocate under `ulimit -v`.
         let mut bytes = vec![0; file_len.saturating_sub(offset).min(len as u64) as usize];
         let read = read_full(disk, file, offset, &mut bytes)?;
         bytes.truncate(read);

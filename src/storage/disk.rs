@@ -154,8 +154,9 @@ pub trait Disk: Send {
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError>;
     /// Like `submit`, for a directory operation. Both count toward the same limit.
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError>;
-    /// Collects completed operations into `done`. With `block`, waits for a completion or for a wake-up signal that
-    /// announces new work (the doorbell). Does not wait if nothing is in flight and the disk has no such signal.
+    /// Collects completed operations into `done`. If `block` is true, first waits for a completion or for a wake-up
+    /// signal from a thread that has new work. Returns at once if nothing is in flight and the disk does not support
+    /// such a signal.
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError>;
     /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. A completion or a
     /// wake-up signal ends the sleep and stays pending for [`Disk::wait`]. A disk without a clock does not sleep.
@@ -169,7 +170,7 @@ pub const UNDER_WAY_MAX: usize = 32;
 
 /// A zeroed heap buffer whose address and length are multiples of [`BLOCK_LEN`], as O_DIRECT requires.
 ///
-/// Zeroed, so that no old heap content ever reaches the disk.
+/// The buffer starts zeroed so that no old heap content ever reaches the disk.
 pub struct BlockBuf {
     blocks: Vec<Block>,
 }

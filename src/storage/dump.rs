@@ -242,7 +242,7 @@ fn damaged(error: StorageError, show: &mut dyn FnMut(SnapshotItem<'_>)) -> Resul
 }
 
 /// Fuzzing entry point: runs every segment and snapshot reader on `bytes`, to check that none panics or hangs. The
-/// result depends on every reader, so that none is optimized away.
+/// return value depends on every reader's output, so that the compiler cannot optimize a reader away.
 pub fn fuzz(bytes: &[u8]) -> u64 {
     use super::sim_disk::SimDisk;
     let mut seen = 0_u64;

@@ -197,7 +197,7 @@ impl DurableTree {
         Ok(names)
     }
 
-    /// After a failed write, the tree may contain a change that is not durable.
+    /// Fails if an earlier write has failed, because the tree may then contain a change that is not durable.
     fn check_not_failed(&self) -> Result<(), StorageError> {
         self.failed.clone().map_or(Ok(()), Err)
     }
@@ -302,8 +302,9 @@ impl DurableTree {
         Ok(())
     }
 
-    /// Commits a transaction: reserves space, applies it to the tree, then writes it. The tree changes before the
-    /// write, because the record contains its digest. If the write fails, this storage has failed anyway.
+    /// Commits a transaction: reserves log space, applies the transaction to the tree, then writes its record. The tree
+    /// changes first, because the record contains the tree's new digest. A failed write needs no rollback, because this
+    /// storage then rejects all further calls.
     fn change(&mut self, op: OpCode, txn: Txn<'_>) -> Result<(), OperationError> {
         self.check_not_failed()?;
         let zxid = self.tree.view().zxid().next();
@@ -331,7 +332,7 @@ impl DurableTree {
         self.core.handle(Command::Append(batch));
         self.drive(|storage| storage.durable >= zxid || storage.core.waits_for_room())?;
         if self.durable < zxid {
-            // The record may or may not be on disk. Only recovery can tell.
+            // The write ran out of space, and the record may or may not be on disk. Only recovery can tell.
             let error = StorageError::Disk(DiskError::Full { file: "log".to_owned() });
             self.failed = Some(error.clone());
             return Err(error.into());
@@ -356,7 +357,7 @@ impl DurableTree {
     fn admit(&mut self, len: usize) -> Result<(), OperationError> {
         let cost = super::log::format::batch_cost(len + super::log::format::RECORD_HEADER_LEN);
         if self.full {
-            // Space may have been freed since the last attempt.
+            // The disk was full at the last attempt. A tick makes the core check for free space again.
             self.full = false;
             self.core.handle(Command::Tick);
         }

@@ -23,8 +23,8 @@
 //! counts, because verifying a history again is harmless.
 //!
 //! A third file holds the history id ([`HistoryId`]). If the id and the epochs change together, this file is written
-//! first. If it is damaged or missing, the id is unknown. The server then compares its whole state with the leader's
-//! before it lets the leader's state replace its own.
+//! first. If the file is damaged or missing, the id is unknown. The server then compares its whole state with the
+//! leader's before it accepts the leader's state as a replacement.
 //!
 //! ```text
 //! epochs.history: offset size
@@ -114,10 +114,10 @@ impl From<Epochs> for EpochChange {
 /// The epochs read at startup.
 pub(super) struct Found {
     pub(super) epochs: Epochs,
-    /// Whether the files need rewriting, because a copy is corrupted or an epoch was derived from the last zxid or from
-    /// Apache's text files. The epochs must be saved before the log grows. Otherwise the next start would derive them
-    /// from transactions that a leader has sent since. A new member would then appear to have taken part in the epoch
-    /// of those transactions.
+    /// Whether the files need rewriting. This is the case if a copy is corrupted, or if an epoch was derived from the
+    /// last zxid or from Apache's text files. The epochs must then be saved before anything is appended to the log.
+    /// Otherwise the next start would derive them from the transactions that a leader has sent in the meantime. A new
+    /// member would then appear to have taken part in the epoch of those transactions.
     pub(super) is_unsaved: bool,
 }
 
@@ -153,7 +153,7 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
         in_doubt: saved.newest.is_some_and(|epochs| epochs.in_doubt),
         history: read_history(disk)?,
     };
-    // An error must name a file that exists.
+    // Choose the file names for error messages: this server's epoch file if it exists, otherwise Apache's files.
     let names = if saved.newest.is_some() { [COPY_NAMES[0]; 2] } else { [ACCEPTED_NAME, CURRENT_NAME] };
     check(found, last, names, accepted.is_some())?;
     Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound })
@@ -227,9 +227,9 @@ pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), Stora
     Ok(())
 }
 
-/// Syncs the epoch files that [`read`] has read. This is needed when the disk is too full to write them again. The
-/// files may hold an epoch that is not durable yet, left by a killed server or a torn write, and a power failure would
-/// undo that epoch.
+/// Syncs the epoch files that [`read`] has read. This is needed when the disk is too full to write them again. A killed
+/// server or a torn write may have left an epoch in the files that is not durable yet. Without the sync, the server
+/// could use that epoch and then lose it in a power failure.
 pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
     for entry in disk.list()?.into_iter().filter(|entry| COPY_NAMES.contains(&entry.name.as_str())) {
         let file = disk.open(&entry.name)?;
@@ -263,8 +263,8 @@ impl Copies {
             saved.whole[index] = entry.len == BLOCK_LEN as u64;
             match decode(&read_range(disk, name, 0, BLOCK_LEN + 1)?) {
                 Some(epochs) => {
-                    // A crash between the two writes left one copy stale. An epoch in only one copy must not be
-                    // reported as saved.
+                    // The copies differ after a crash between the two writes. An epoch that is in only one copy must
+                    // not be reported as saved.
                     saved.are_both_sound &= saved.newest.is_none_or(|other| other == epochs);
                     let newest = saved.newest.get_or_insert_default();
                     newest.accepted = newest.accepted.max(epochs.accepted);
@@ -598,7 +598,8 @@ mod tests {
         assert_eq!(read(&mut disk, Zxid::ZERO).expect("sound").epochs, epochs(7, 5));
     }
 
-    /// ZOOKEEPER-4643: the history is saved first, so the epoch may lag behind it, but never the reverse.
+    /// ZOOKEEPER-4643: a learner saves the history before the epoch. So the saved epoch may lag behind the history, but
+    /// is never ahead of it.
     #[test]
     fn a_history_ahead_of_its_epoch_is_taken_where_it_was_promised_and_refused_elsewhere() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));

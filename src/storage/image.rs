@@ -7,8 +7,8 @@
 //!           | i64 czxid, mzxid, ctime, mtime, pzxid, ephemeral owner | i32 version, cversion, aversion
 //! ```
 //!
-//! A frame holds records of one kind, and the kinds appear in this order. So a reader knows all ACLs before the first
-//! znode, and can decode znode frames on several threads.
+//! A frame holds records of one kind. The kinds appear in the order sessions, ACLs, znodes. So a reader knows all ACLs
+//! before the first znode, and can decode znode frames on several threads.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -30,7 +30,8 @@ const NULL_LEN: u32 = u32::MAX;
 
 /// Serializes one version of the tree and its sessions.
 ///
-/// Creating it takes constant time. The thread that writes the snapshot collects the ACLs, which can be many.
+/// Creating an `ImageSource` takes constant time. The ACLs can be many, so they are collected later, by the thread that
+/// writes the snapshot.
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,
@@ -181,7 +182,7 @@ pub enum ImageRecord<'a> {
         path: &'a str,
         /// Data; `None` is null.
         data: Option<&'a [u8]>,
-        /// The number of its list within the snapshot; 2^32 - 1 for the open one.
+        /// The number of the znode's ACL within the snapshot, or 2^32 - 1 for the open ACL (`world:anyone`).
         list: u32,
         /// Its persistent metadata.
         stat: StatPersisted,

@@ -3,8 +3,8 @@
 use super::apache::origin;
 use super::epochs::is_epoch_file;
 
-/// Whether a file belongs in `dataDir`: snapshots, the record of their origin, and epoch files. All other files belong
-/// in `dataLogDir`, which defaults to the same directory.
+/// Whether a file belongs in `dataDir`: snapshots, epoch files, and the `origin` file, which records the last import or
+/// export of Apache's data. All other files belong in `dataLogDir`, which defaults to the same directory.
 pub fn is_beside_snapshots(name: &str) -> bool {
     name.starts_with("snapshot.") || name.starts_with(origin::NAME) || is_epoch_file(name)
 }

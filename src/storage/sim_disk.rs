@@ -47,7 +47,7 @@ impl Drop for SimDisk {
         let own: Vec<UnderWay> = own;
         for UnderWay { mut work, .. } in own {
             if draw(&mut device.random).is_multiple_of(2) {
-                // The handle is gone, so the result has no receiver.
+                // Ignore the result: the handle that submitted the operation is being dropped.
                 let _ = device.perform(&mut work);
             }
         }
@@ -89,7 +89,7 @@ struct Device {
     under_way: Vec<UnderWay>,
     /// Whether durable writes complete within `submit`.
     writes_at_once: bool,
-    /// Uncollected completions of such writes, with their handles.
+    /// Completions of writes that finished within `submit` and are not collected yet, each with its handle's id.
     finished: Vec<(u64, Completion)>,
     /// Writes that were in flight when the power was cut: inode, offset, bytes.
     interrupted: Vec<(u64, u64, Vec<u8>)>,
@@ -169,7 +169,7 @@ impl Inode {
     /// The bytes after a power failure.
     fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
-        // Keep all, none or some of the sectors. "All" and "none" are as likely as the partial outcomes.
+        // Each unsynced sector survives with probability `odds` / 4, so "none" and "all" are common outcomes.
         let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
         if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
             bytes.resize(self.bytes.len());
@@ -264,7 +264,7 @@ impl SimDisk {
                 inode.write(*offset as usize, bytes);
             }
         }
-        // Writes that were submitted and not yet done may be on the medium as well.
+        // Writes that are still in flight may also have reached the medium.
         for UnderWay { work, .. } in &device.under_way {
             if let Work::File(file, Operation::Write { offset, block, .. }) = work
                 && let Some((inode, _)) = device.open.get(&file.0)

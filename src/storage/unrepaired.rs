@@ -33,8 +33,8 @@ pub(super) struct SnapshotRepairs {
 }
 
 impl UnrepairedLog {
-    /// Reads the log after `from`, for a core that has just changed it. The core repairs snapshots and epochs when it is
-    /// opened, so the result lists no such repairs.
+    /// Reads the log after `from` again, after a running log core has truncated or replaced it. The result lists no
+    /// snapshot or epoch repairs, because the core performed those when it was first opened.
     pub(super) fn reread(disk: &mut dyn Disk, from: Zxid) -> Result<Self, StorageError> {
         let (tail, repairs) = LogIndex::read(disk)?.replay(from)?.skip_to_end(disk)?;
         Ok(Self { tail, repairs, snapshots: SnapshotRepairs::default(), unsaved_epochs: None })

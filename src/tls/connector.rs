@@ -2,8 +2,9 @@
 //!
 //! Verification follows Java's rules, because existing trust stores rely on them:
 //!
-//! - [`Trust`] applies to servers, too: a certificate in the trust store is trusted itself, for example.
-//! - The certificate must have the name of the server. If it has no alternative names, its common name counts.
+//! - The rules of [`Trust`] also apply to servers. For example, a certificate in the trust store is itself trusted.
+//! - The certificate must contain the server's host name. If it has no subject alternative names, its common name is
+//!   compared instead.
 
 use std::fmt;
 use std::sync::Arc;

@@ -103,7 +103,7 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
     let key = match ring::default_provider().key_provider.load_private_key(key) {
         Ok(key) => key,
-        // The key was rebuilt with the certificate's public key, so a failure means that they do not match.
+        // An EC key was rebuilt with the certificate's public key, so it fails to load if the two do not match.
         Err(_) if is_curve => return Err(stranger()),
         Err(error) => return Err(TlsError::Key(error.to_string())),
     };
@@ -154,7 +154,7 @@ fn ec_number<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
 
 /// Encodes an EC key (RFC 5208 and 5915) from its private scalar and the certificate's public key.
 fn with_public_key(number: &[u8], own: &Certificate<'_>) -> PrivateKeyDer<'static> {
-    // Restore the scalar's leading zeros. Its full length is half that of the public key (one byte, two coordinates).
+    // Pad the scalar with leading zeros to one coordinate's length. The public key is one byte plus two coordinates.
     let mut secret = vec![0; (own.key.len() / 2).saturating_sub(number.len())];
     secret.extend_from_slice(number);
     let public = put(tag::BIT_STRING, &[&[0], own.key]);

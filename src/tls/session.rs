@@ -1,13 +1,17 @@
 //! The TLS state of one connection: decrypts incoming records and encrypts (seals) outgoing plaintext.
 //!
-//! Bounds: rustls buffers one incomplete record or handshake message, at most 64 KiB. Everything else is passed on at
-//! once. The caller must seal only as much as it can send soon.
+//! Memory use is bounded. rustls buffers at most one incomplete incoming record or handshake message (up to 64 KiB),
+//! and all complete input is passed to the caller at once. Output has no limit, so the caller must encrypt only as much
+//! as it can send soon.
 //!
 //! **How long a key lasts.** AES-GCM may encrypt 2^34 blocks of 16 bytes with one key
 //! (<https://eprint.iacr.org/2024/051>). TLS 1.3 changes its keys automatically. TLS 1.2 cannot, so its connections
-//! must eventually be closed ([`Session::is_worn`]). rustls assumes that every record has the maximum size of 16 KiB,
-//! so it would close a connection after 2^24 responses, however short. At 10,000 requests per second, that happens
-//! after half an hour. This module counts the blocks actually encrypted, so the same connection lasts for two days.
+//! must eventually be closed ([`Session::is_worn`]).
+//!
+//! rustls enforces the AES-GCM limit by counting records, and assumes that each has the maximum size of 16 KiB. So it
+//! would close a TLS 1.2 connection after 2^24 responses, however short. At 10,000 requests per second, that happens
+//! after half an hour. This module instead counts the blocks actually encrypted, so the same connection lasts for two
+//! days.
 
 use std::io::{Read, Write};
 
@@ -62,7 +66,7 @@ impl Session {
         let mut connection = ClientConnection::new(connector.config(), connector.name(host)?)
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
         connection.set_buffer_limit(None);
-        // On a client, rustls's own record limit applies first.
+        // `blocks_left` has no effect on a client, because rustls's own limit on records per key is reached first.
         Ok(Self { tls: connection.into(), blocks_left: KEY_BLOCKS_MAX })
     }
 
@@ -100,10 +104,10 @@ impl Session {
     /// Encrypts `plain` into records of its own, one per [`RECORD_MAX`] bytes. [`Session::unsent`] returns them. No
     /// records are produced after [`Session::take`] has failed.
     pub fn seal(&mut self, plain: &[u8]) {
-        // rustls takes all plaintext when no limit is set, and refuses it only when the connection has failed.
+        // Ignore errors: without a buffer limit, rustls rejects plaintext only if the connection has already failed.
         let _ = self.tls.writer().write_all(plain);
         let records = plain.len().div_ceil(RECORD_MAX) as u64;
-        // Count two extra blocks per record: a partial block and the tag.
+        // Count two extra AES blocks per record: one for a partial last block and one for the authentication tag.
         self.blocks_left = self.blocks_left.saturating_sub(plain.len() as u64 / BLOCK + 2 * records);
     }
 

@@ -268,7 +268,7 @@ fn changed_records_are_refused() {
     let mut opened = Vec::new();
     assert!(server.take(&records, &mut opened).is_err() && opened.is_empty());
     assert!(server.has_output(), "an alert");
-    // Responses that were waiting for the socket may still be sealed after the error.
+    // The server may still encrypt queued responses after the error. That must produce no output after the alert.
     let mut alert = Vec::new();
     server.unsent(&mut alert);
     server.seal(b"an answer");
@@ -376,12 +376,12 @@ fn keys_wear_out_by_what_they_encrypt_and_not_by_records() {
         assert!(!server.is_worn(), "{protocol:?}: two blocks each");
         server.seal(&[0; 16 * 1000]);
         assert_eq!(server.is_worn(), protocol == Protocol::Tls12);
-        // The server may still send its remaining output.
+        // Even after the key has reached its limit, the server can send its remaining output.
         server.unsent(&mut sealed);
         server.seal(b"the last answer");
         assert!(server.has_output());
     }
-    // The record limit must be disabled, or rustls would end the connection and send nothing more.
+    // rustls's own limit on records per key must be disabled, or it would end the connection and send nothing more.
     let suites = open_acceptor().config().crypto_provider().cipher_suites.clone();
     let limits = suites.iter().filter_map(|suite| match suite {
         SupportedCipherSuite::Tls12(suite) => Some(suite.common.confidentiality_limit),

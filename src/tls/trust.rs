@@ -7,7 +7,7 @@
 //!   self-signed certificates.
 //! - A version 1 certificate has no extensions that could restrict it. It is trusted if a CA in the trust store signed
 //!   it directly. (webpki rejects certificates below version 3.)
-//! - A non-CA certificate in the trust store cannot vouch for others. (webpki treats every anchor as a CA.)
+//! - A non-CA certificate in the trust store cannot sign others. (webpki treats every trusted certificate as a CA.)
 
 use std::sync::Arc;
 

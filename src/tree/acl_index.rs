@@ -6,7 +6,7 @@
 use super::ip_range::IpRange;
 use crate::wire::acl::{AclList, Perms};
 
-/// The scheme whose ids are ranges.
+/// The scheme whose ids are IP address ranges, which are matched by prefix instead of by name.
 const IP: &str = "ip";
 
 /// The index of one ACL. It does not hold the ACL's bytes, so calls must pass the ACL that it was built from.

@@ -1,8 +1,8 @@
 //! The digest of a tree (Apache's `DigestCalculator` and `AdHash`): a CRC32 for each znode, and their wrapping sum.
 //!
 //! A znode's CRC covers its path, data and stat, in that order, so the CRC of path and data can be cached. When only
-//! the stat changes, only its 60 bytes must be hashed again. That happens to a parent whenever a child is created or
-//! deleted.
+//! the stat changes, only the 60 bytes of the stat must be hashed again. This case is common, because a parent's stat
+//! changes whenever a child is created or deleted.
 //!
 //! Znodes below `/zookeeper` are excluded, because each server updates quotas there independently. `/zookeeper` itself
 //! is included.

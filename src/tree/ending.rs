@@ -1,9 +1,9 @@
 //! Deletes the ephemerals of a closed session. One transaction may delete hundreds of thousands.
 //!
 //! The cost is mostly cache misses, because each znode, its path and its entries in three maps are scattered in memory.
-//! Three measures reduce the misses. The session's path list is removed in one step instead of path by path. The paths
-//! are sorted by a few bytes that are copied into the array being sorted. The data for the next deletions is
-//! [prefetched](super::View::look_ahead).
+//! Three measures reduce the misses. First, the session's path list is removed in one step instead of path by path.
+//! Second, the sort copies a few bytes of each path into its array, so that it rarely has to read the paths. Third, the
+//! data for the next deletions is [prefetched](super::View::look_ahead).
 
 use std::ops::Deref;
 
@@ -14,7 +14,7 @@ use crate::ids::{SessionId, Zxid};
 use crate::wire::error_code::ErrorCode;
 
 impl Tree {
-    /// Deletes the znodes that the record lists, and then the session's remaining ephemerals.
+    /// Deletes the znodes that the `closeSession` transaction lists, and then the session's remaining ephemerals.
     pub(super) fn close_session(
         &mut self,
         session: SessionId,
@@ -37,7 +37,7 @@ impl Tree {
     ) {
         changes.reserve(2 * paths.len());
         for together in paths.chunks(AHEAD_MAX) {
-            // Prefetching does not pay off for a partial chunk.
+            // Prefetch only for a full chunk of `AHEAD_MAX` paths. For fewer paths it does not pay off.
             if let Some(together) = together.first_chunk() {
                 self.look_ahead(together);
             }
@@ -47,7 +47,8 @@ impl Tree {
         }
     }
 
-    /// Deletes an ephemeral of a session that ends in several transactions. The record does not name the session.
+    /// Deletes one ephemeral of a session whose ephemerals are deleted in several transactions. Such a transaction does
+    /// not name the session, so the session is taken from the znode's owner.
     pub(super) fn delete_in_step(
         &mut self,
         path: &str,

@@ -12,12 +12,13 @@ pub const CONTAINER_OWNER: i64 = i64::MIN;
 /// The longest TTL, in milliseconds (about 34 years).
 pub const TTL_MAX_MS: i64 = 0xff_ffff_ffff;
 
-/// The top byte of an extended owner.
+/// The top byte of the owner. With extended types enabled, `0xff` there marks a special znode type, such as TTL.
 const EXTENDED_MASK: i64 = 0xff << 56;
 /// The bits of an extended owner that identify its feature. TTL is feature 0.
 const FEATURE_MASK: i64 = 0xffff << 40;
 
-/// How `ephemeralOwner` is interpreted. This is per-server configuration, so all members must use the same values.
+/// How `ephemeralOwner` is interpreted. Each server reads these options from its own configuration, and all members
+/// must use the same values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OwnerOptions {
     /// `extendedTypesEnabled`: enables TTL znodes. If disabled, a TTL owner is interpreted as a session id.

@@ -19,7 +19,7 @@ impl IpRange {
         };
         let whole = Self::parse_address(address)?;
         match bits {
-            // Like Java's parseInt, this accepts a sign.
+            // The prefix length may have a sign, because Apache parses it with Java's `parseInt`.
             Some(bits) => {
                 let bits = u32::try_from(bits.parse::<i32>().ok()?).ok()?;
                 (bits <= whole.bits).then(|| whole.widened(bits))

@@ -43,7 +43,7 @@ pub enum LoadError {
 pub struct Part {
     options: NodeOptions,
     znodes: Leaves<Znode>,
-    /// Each znode's entry for its parent's child map, in arrival order. The root has none.
+    /// For each znode except the root, the entry that will go into its parent's child map, in arrival order.
     names: Leaves<ChildName>,
     siblings: Vec<Siblings>,
     digest: u64,
@@ -159,7 +159,8 @@ impl Part {
 /// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// The path of one child, the child map of its parent, and the usage of the children.
+/// The children of one parent: the path of one child (which identifies the parent), the child map, and the children's
+/// number and size.
 type Family = (SharedStr, Map<ChildName>, Usage);
 
 /// Builds a tree from the parts of a snapshot.
@@ -181,8 +182,8 @@ impl Loader {
 
     /// Interns an ACL and returns its id in this tree, which may differ from its id in the snapshot.
     ///
-    /// A snapshot stores the session password key in a special ACL. If `list` is that ACL, this loads the key. No znode
-    /// uses that ACL, so it is dropped when the load finishes.
+    /// A snapshot stores the session password key in a special ACL. If `list` is that ACL, this call also loads the
+    /// key. No znode uses the special ACL, so it is dropped from the ACL table when the load finishes.
     pub fn insert_acl(&mut self, list: &AclList<'_>) -> AclId {
         if let Some(key) = SessionKey::from_list(list) {
             self.tree.head.session_key = Some(key);
@@ -253,7 +254,8 @@ impl Loader {
     }
 }
 
-/// Gives each parent its child map and its total. If there is a `problem`, frees the maps and returns the problem.
+/// Gives each parent its child map and its subtree total (the number and size of its descendants). If there is a
+/// `problem`, frees the child maps instead and returns the problem.
 fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
     let mut parents = Vec::with_capacity(families.len());
     for (path, mut children, usage) in families {
@@ -289,7 +291,7 @@ fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> V
     siblings.sort_unstable_by_key(|some| some.parent_hash);
     let (mut families, mut scratch) = (Vec::new(), Scratch::default());
     for of_hash in siblings.chunk_by_mut(|one, other| one.parent_hash == other.parent_hash) {
-        // These runs have the same parent unless the hashes collide.
+        // These runs of siblings all have the same parent, unless the hashes of different parents collide.
         let (first, others) = of_hash.split_first().expect("a chunk is not empty");
         let is_mixed = others.iter().any(|some| some.parent() != first.parent());
         if is_mixed {

@@ -21,7 +21,7 @@
 //! - Every znode except the root is listed by its parent, and every listed child exists.
 //! - The digest is the sum of the znode digests.
 //! - The indexes of ephemerals, containers and TTL znodes match the znodes' owners exactly.
-//! - Each total of a subtree is the sum over its znodes.
+//! - The stored znode count and data size of each subtree equal the sums over its znodes.
 //! - Every ACL that a znode refers to is in the table.
 
 mod acl_index;

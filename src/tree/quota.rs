@@ -38,9 +38,10 @@ pub(super) fn quota_subject(quota_path: &str) -> Option<&str> {
 /// Quota limits or usage, as named numbers. A missing number means -1 (no limit).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StatsTrack<'a> {
-    /// `count`: znodes, including the one that has the quota. As a limit it is soft.
+    /// `count`: the number of znodes, including the znode that has the quota. In a limits znode, this is the soft
+    /// limit.
     pub count: Option<i64>,
-    /// `bytes`: data size. As a limit it is soft.
+    /// `bytes`: the total data size. In a limits znode, this is the soft limit.
     pub bytes: Option<i64>,
     /// `countHardLimit`.
     pub count_hard_limit: Option<i64>,
@@ -59,8 +60,8 @@ impl<'a> StatsTrack<'a> {
     /// Parses `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can write anything here, so malformed
     /// pairs are skipped (Apache throws an exception).
     ///
-    /// Every write below a quota parses this text, so only the first pairs of an overlong text are read. Apache writes
-    /// the usage in those first pairs.
+    /// Only the first pairs of an overlong text are read, because every write below a quota parses this text and must
+    /// stay fast. The usage is not lost, because Apache writes it in the first pairs.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };

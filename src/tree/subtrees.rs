@@ -1,20 +1,23 @@
 //! Keeps the number and the data size of every znode's descendants, so that no request has to count a large subtree.
 //!
-//! A new quota needs both numbers at once, on every member and in replay. `getAllChildrenNumber` needs the first.
+//! Creating a quota needs both numbers immediately, on every member and also during log replay. `getAllChildrenNumber`
+//! needs only the number of descendants.
 //!
-//! The totals are not stored in the znodes, because each change would then have to copy all ancestors for the next
-//! version. Instead, the writer keeps them in one array, where each total links to the total of the parent znode. A
-//! change follows these links, which costs a few instructions per level of its path. Versions store the count only for
-//! [`LARGE`] subtrees.
+//! The two numbers of one znode are its *total*. The totals are not stored in the znodes, because each change would
+//! then have to copy all ancestors for the next version. Instead, the writer keeps them in one array, where each total
+//! links to the total of the parent znode. A change follows these links, which costs a few instructions per level of
+//! its path. Readers cannot access the array, so each version stores a copy of the count, but only for [`LARGE`]
+//! subtrees.
 //!
-//! A znode has a total while it has children. The root has none, because the view already has these numbers.
+//! A znode has a total only while it has children. The root has none, because the view already knows the znode count
+//! and the data size of the whole tree.
 
 use super::map::{Heap, Map};
 use super::view::View;
 use super::znode::{Descendants, SubtreeId, Znode, split_path};
 
-/// Versions know the count of each subtree whose descendants have at least this [`weight`]. Readers count smaller
-/// subtrees themselves, in up to 2 ms.
+/// A subtree is *large* if its descendants have at least this total [`weight`]. Each version stores the descendant
+/// count of every large subtree. Readers count smaller subtrees by visiting them, which takes up to 2 ms.
 pub(super) const LARGE: u32 = 4096;
 
 /// The relative cost of visiting a znode. A visit hashes the path, so a long path counts like several znodes.
@@ -36,7 +39,7 @@ impl Usage {
         Self { znodes: 1, bytes: bytes as u64, weight: weight(path) }
     }
 
-    /// The sum. It wraps around, because a total can be negative in the middle of a rewind.
+    /// Adds two usages. The addition wraps around, because a total can be negative in the middle of a rewind.
     pub(super) const fn plus(self, other: Self) -> Self {
         Self {
             znodes: self.znodes.wrapping_add(other.znodes),
@@ -58,7 +61,7 @@ impl Usage {
     }
 }
 
-/// The descendants of one znode. Unused if there are none.
+/// The number and size of one znode's descendants. A total that counts no znodes is free for reuse.
 #[derive(Clone, Copy, Default)]
 struct Total {
     /// The total of the znode's parent.
@@ -71,8 +74,8 @@ struct Total {
 pub(super) struct Subtrees {
     totals: Vec<Total>,
     unused: Vec<SubtreeId>,
-    /// Subtrees whose count in the view may be outdated, and with it the counts of their ancestors. Empty between
-    /// transactions.
+    /// The subtrees that have changed since their counts were last copied to the view. The view's counts of their
+    /// ancestors may be outdated too. Empty between transactions.
     outdated: Vec<SubtreeId>,
 }
 
@@ -95,7 +98,7 @@ impl Subtrees {
         }
     }
 
-    /// Counts new children of the znode that has the total `parent`.
+    /// Adds the `usage` of new children to `parent`, which is their parent's total, and to all totals above it.
     pub(super) fn add(&mut self, parent: SubtreeId, usage: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -105,7 +108,8 @@ impl Subtrees {
         self.mark(lowest_large);
     }
 
-    /// Subtracts a childless znode. Frees the total `parent` if it was the last child.
+    /// Subtracts a childless znode from `parent`, which is its parent's total, and from all totals above it. Frees
+    /// `parent` if the znode was the last child.
     pub(super) fn remove(&mut self, parent: SubtreeId, znode: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -137,7 +141,7 @@ impl Subtrees {
             let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
                 _ if !usage.is_large() => _ = large.remove(heap, &subtree),
-                // The ancestors are up to date: an earlier call has updated them, or the changes cancel out.
+                // Already correct, and so are the ancestors: an earlier call updated them, or the changes cancel out.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),
@@ -169,7 +173,7 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // A total that was reused for another znode is empty now, but has that znode's link.
+        // Restore the links first: a total that was reused for another znode still links to that znode's parent.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }

@@ -35,7 +35,7 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // If the parent is gone too, the check of the parent covers this znode.
+                // The znode was deleted, so its parent must have changed. A missing parent is checked separately.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

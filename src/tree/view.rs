@@ -201,8 +201,8 @@ impl View {
         count
     }
 
-    /// Visits the subtree at `path`, if any, parents first. Iterative, because only the frame size limits the depth of
-    /// a path.
+    /// Visits the subtree at `path`, if any, parents first. It does not recurse, because a path can be as deep as the
+    /// maximum request size allows, which could overflow the stack.
     pub(super) fn descend<'v>(&'v self, path: &str, mut visit: impl FnMut(&'v Znode)) {
         let mut open = Vec::from_iter(self.znode(path));
         while let Some(znode) = open.pop() {

@@ -3,7 +3,8 @@
 //! Transactions carry absolute values and are already validated. However, a log may be replayed over a fuzzy Apache
 //! snapshot that already contains some of its effects. Therefore:
 //! - A parent's cversion and pzxid only increase.
-//! - A znode that already exists, or is already gone, gives an error *value* and leaves the tree consistent.
+//! - Creating a znode that already exists, or changing one that is already gone, returns an error code and leaves the
+//!   tree consistent.
 //! - No record can cause a panic.
 
 use std::sync::Arc;
@@ -28,8 +29,8 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// The minimum number of retired nodes that the end of a batch may examine in order to free them (about 0.1 ms of
-/// work).
+/// At the end of each batch, the tree examines replaced map nodes and frees those that no version needs. The limit on
+/// the number of nodes examined is never lower than this (about 0.1 ms of work).
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -128,8 +129,9 @@ pub struct Tree {
 /// The resulting stat, if any, or the reason why the transaction failed.
 type Outcome = Result<Option<Stat>, ErrorCode>;
 
-/// Whether a deletion belongs to a session end that takes several transactions. Such a deletion has no session. Expired
-/// containers have none either, but their operation is `deleteContainer`.
+/// Whether this transaction deletes an ephemeral of a closing session whose ephemerals are deleted in several
+/// transactions. Such a transaction is a `delete` without a session id. The deletion of an expired container has no
+/// session id either, but its operation is `deleteContainer`.
 fn is_ending_step(header: &TxnHeader) -> bool {
     header.session == SessionId::NONE && header.op == OpCode::DELETE
 }
@@ -141,7 +143,7 @@ impl Tree {
         for path in [ROOT, ZOOKEEPER, QUOTA_ROOT, CONFIG] {
             let acl =
                 if path == CONFIG { tree.acls.intern(&mut tree.head.acls, &AclList::READ_ONLY) } else { AclId::OPEN };
-            // Apache sets the ACL of `config` with version -1 after creating it.
+            // `config` starts with ACL version -1, because Apache sets its ACL with that version after creating it.
             let stat = StatPersisted { aversion: if path == CONFIG { -1 } else { 0 }, ..StatPersisted::default() };
             let znode = Znode::new(path.into(), Some(SharedBytes::from(&b""[..])), acl, stat, &options.node_options());
             assert!(!tree.add(znode), "a new tree has {path} twice");
@@ -157,7 +159,7 @@ impl Tree {
     /// digest and the zxid do not change.
     pub fn set_config(&mut self, text: &[u8], version: Zxid, time: WallTime, changes: &mut Vec<Change>) {
         if self.head.znode(CONFIG).is_none() {
-            // The snapshot came from a server that did not have this znode.
+            // The tree was loaded from the snapshot of a server that did not have this znode, so create it.
             let acl = self.acls.intern(&mut self.head.acls, &AclList::READ_ONLY);
             let stat = StatPersisted { aversion: -1, ..StatPersisted::default() };
             let znode =
@@ -213,9 +215,9 @@ impl Tree {
 
     /// Ends a batch and returns a version of the current state.
     ///
-    /// Also frees nodes that no version needs. It may examine more nodes than this batch retired, so that freeing keeps
-    /// up with the writes. The number is still limited, because a finished snapshot may release very many nodes, and
-    /// freeing them all at once would cause a long pause.
+    /// Also frees nodes that no version needs. The call may examine more nodes than this batch retired, so that freeing
+    /// keeps up with the writes. The number is still limited, because a finished snapshot may release very many nodes,
+    /// and freeing them all at once would cause a long pause.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
@@ -270,7 +272,7 @@ impl Tree {
             let mut behind_error = false;
             for sub in subs {
                 if !is_of_multi(sub.op, &sub.txn) {
-                    // Apache throws here, skips the remaining operations and treats the transaction as applied.
+                    // Stop, as Apache does: it throws here, skips the rest and treats the transaction as applied.
                     break;
                 }
                 behind_error |= sub.op == OpCode::ERROR;
@@ -319,7 +321,7 @@ impl Tree {
                 };
                 let stat = self.create(create, owner, zxid, time, changes);
                 if header.op == OpCode::CREATE && stat == Err(ErrorCode::NODE_EXISTS) {
-                    // In a fuzzy snapshot, the parent's state may be older than this child.
+                    // A fuzzy snapshot may have this child but an older state of its parent, so update the parent.
                     self.raise_cversion(&create.path, create.parent_cversion, zxid);
                 }
                 stat.map(Some)
@@ -348,8 +350,8 @@ impl Tree {
         let (parent_path, name) = split_path(&create.path).ok_or_else(|| no_such_child(&create.path))?;
         let head = &mut self.head;
         if head.znode(&create.path).is_some() {
-            // In a fuzzy snapshot the znode may refer to an ACL that was not in the table yet. The transaction repairs
-            // that.
+            // A znode from a fuzzy snapshot may refer to an ACL that the snapshot's ACL table lacks. Set the ACL from
+            // the transaction to repair that.
             self.replace_acl(&create.path, &create.acl);
             return Err(ErrorCode::NODE_EXISTS);
         }
@@ -397,7 +399,7 @@ impl Tree {
     pub(super) fn delete(&mut self, path: &str, zxid: Zxid, changes: &mut Vec<Change>) -> Result<(), ErrorCode> {
         let (parent_path, name) = split_path(path).ok_or_else(|| no_such_child(path))?;
         let head = &mut self.head;
-        // Update the parent's pzxid first: a fuzzy snapshot may lack the child but have an older parent.
+        // Update the parent's pzxid even if the child is missing: a fuzzy snapshot may have an older parent.
         let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
         if zxid > parent.persisted().pzxid {
             head.digest = head.digest.wrapping_sub(parent.digest());
@@ -484,8 +486,8 @@ impl Tree {
         paths
     }
 
-    /// Inserts a znode and updates the totals, but not the parent's child map. Returns true if the path already
-    /// existed, which is a bug and leaves the tree inconsistent.
+    /// Inserts a znode and updates the tree-wide totals, but not the parent's child map. Returns true if the path
+    /// already existed, which is a bug and leaves the tree inconsistent.
     #[must_use]
     pub(super) fn add(&mut self, znode: Znode) -> bool {
         let head = &mut self.head;
@@ -562,7 +564,7 @@ impl Tree {
         }
     }
 
-    /// Adds a znode without data to its parent, if there is one.
+    /// Adds the znode at `path`, which must have no data, to its parent's children. Does nothing if there is no parent.
     fn list_child(&mut self, path: SharedStr) {
         let Some((parent_path, _)) = split_path(&path) else { return };
         let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent_path) else { return };
@@ -572,7 +574,7 @@ impl Tree {
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
     }
 
-    /// Adds a new `child` to `subtree`, its parent's total, and to the totals above.
+    /// Adds the usage of a new child to `subtree`, which is its parent's total, and to all totals above it.
     fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, child: Usage) {
         if is_first {
             self.subtrees.link(&self.head, subtree, parent_path);
@@ -700,7 +702,8 @@ fn is_of_multi(op: OpCode, txn: &Txn<'_>) -> bool {
     }
 }
 
-/// The error for a path without a parent. Apache would fail differently, but never receives such transactions.
+/// The error for a create or delete whose path has no parent, such as the root. Apache would fail differently, but
+/// never receives such transactions.
 fn no_such_child(path: &str) -> ErrorCode {
     if path == ROOT { ErrorCode::BAD_ARGUMENTS } else { ErrorCode::NO_NODE }
 }

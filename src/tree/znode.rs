@@ -41,7 +41,7 @@ impl Marks {
     const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
-        // The open ACL's id is all ones, so masking it gives the reserved value.
+        // The open ACL's id is all ones, so `acl.0 & Self::ACL` below gives the value that is reserved for it.
         let digested = if is_digested { Self::IS_DIGESTED } else { 0 };
         Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | digested)
     }
@@ -247,7 +247,8 @@ fn name_in(path: &str) -> &str {
 pub(super) struct SubtreeId(u32);
 
 impl SubtreeId {
-    /// For the root and for znodes without children. Its index is beyond all totals.
+    /// Means that the znode has no total, as is the case for the root and for znodes without children. Its index is out
+    /// of range, so a lookup finds nothing.
     pub(super) const NONE: Self = Self(u32::MAX);
 
     pub(super) fn at(index: usize) -> Self {
@@ -275,12 +276,12 @@ impl Children {
         Self(Some(Box::new((names, subtree))))
     }
 
-    /// The total of the children and their descendants.
+    /// The id of the subtree total that counts these children and their descendants.
     pub(super) fn subtree(&self) -> SubtreeId {
         self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
     }
 
-    /// Lists a child. For the first child, it takes the total from `open` and returns true.
+    /// Adds a child. If it is the first child, calls `open` to allocate a subtree total, and returns true.
     pub(super) fn list(&mut self, heap: &mut Heap, path: SharedStr, open: impl FnOnce() -> SubtreeId) -> bool {
         let (names, subtree) = &mut **self.0.get_or_insert_default();
         let is_first = names.is_empty();
@@ -291,7 +292,8 @@ impl Children {
         is_first
     }
 
-    /// Removes a child's name. Returns the total that still includes the child, or `None` if it was not listed.
+    /// Removes a child's name, or returns `None` if there is no such child. Otherwise returns the id of the parent's
+    /// subtree total, from which the caller must still subtract the child.
     pub(super) fn unlist(&mut self, heap: &mut Heap, name: &str) -> Option<SubtreeId> {
         let (names, subtree) = self.0.as_deref_mut()?;
         names.remove(heap, name).then_some(*subtree)
@@ -343,7 +345,7 @@ impl Entry for Znode {
 
     fn touch(&self) -> usize {
         let data = self.data().unwrap_or_default();
-        // XOR instead of addition, which could overflow: a version may be -1 or any other number.
+        // Combine the values with XOR. A sum could overflow, because `version` may be -1 or any other number.
         let ends = data.first().into_iter().chain(data.last()).fold(0, |ends, byte| ends ^ usize::from(*byte));
         self.path.len() ^ ends ^ self.stat.version as usize ^ self.stat.czxid.0 as usize
     }

@@ -34,9 +34,9 @@ pub struct Burst {
     /// All events so far.
     events: Events,
     touched: Vec<Touched>,
-    /// The positions in `touched`.
+    /// For each path slot in `touched`, its index there.
     by_slot: HashMap<PathSlot, usize, FixedState>,
-    /// A position in `touched` for each pair of an event and a path that it concerns, in the order of the events.
+    /// For each event in order, the indexes in `touched` of the watched paths that the event concerns.
     log: Vec<usize>,
     /// For each watcher that [took its events early](Self::take): `events` and the length of `log` at that time.
     early: HashMap<Watcher, (Events, usize), FixedState>,
@@ -51,7 +51,7 @@ struct Touched {
     /// The events on the path itself, for the data table and for the child table.
     data: Events,
     child: Events,
-    /// The events of its descendants in the data table.
+    /// The data events on descendants of the path. Only recursive watches receive them.
     below: Events,
 }
 
@@ -78,8 +78,8 @@ impl Touched {
 pub struct Fired {
     /// Each watcher with the events that it has not taken yet. There is at least one event.
     pub watchers: Vec<(Watcher, Events)>,
-    /// The number of watchers of each event, as bit-sliced counters: bit `e` of word `n` is bit `n` of event `e`'s
-    /// count.
+    /// The number of watchers of each event. The counters are bit-sliced, so that one addition updates many events: bit
+    /// `e` of `digits[n]` is bit `n` of the count for event `e`.
     digits: [Events; u32::BITS as usize],
     /// The number of watches that were visited.
     pub steps: usize,
@@ -220,7 +220,7 @@ mod tests {
         for path in ["/a".repeat(50), "/b".to_owned(), "/a".repeat(50)] {
             assert!(burst.add(&table, &path, Tables::Data));
         }
-        // A search of the log would panic now.
+        // Corrupt the log, so that `take` panics if it searches the log instead of the watcher's own paths.
         burst.log.fill(usize::MAX);
         assert_eq!([burst.take(&table, Watcher(1)), burst.take(&table, Watcher(1))], [0b10, 0]);
     }

@@ -1,21 +1,21 @@
 //! The watch table: which connection watches which path. It combines Apache's data and child `WatchManager`s.
 //!
-//! Each shard has one [`WatchTable`] for its connections. It is compact because an installation may have millions of
-//! watches. A path is stored once. A watch takes four bytes in its path's list of watchers, and about four in its
-//! watcher's list of paths. A path's watchers are a sorted list of 32-bit words, each holding a watcher and its watch
-//! modes. Up to four words are stored inline in the path's slot.
+//! Each shard has one [`WatchTable`] for its connections. The table is compact because an installation may have
+//! millions of watches. Each watched path is stored once, in a *slot*. A watch takes four bytes in its path's list of
+//! watchers, and about four in its watcher's list of paths. A path's watchers are a sorted list of 32-bit words, each
+//! holding a watcher and its watch modes. Up to four words are stored inline in the path's slot.
 //!
 //! **Long paths.** As in Apache, clients may set any number of watches. But a path can be as long as a request, and 300
 //! watches on 1 MB paths would hold 300 MB. The bytes of a path beyond the first [`SHORT_PATH_BYTES`] are its *long
 //! bytes*. Their total is limited per watcher ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path
-//! counts once per watcher, because each watcher gets its own copy of an event. Watches on short paths are never
-//! rejected. The shard limits their memory ([`WatchTable::bytes`]).
+//! counts once for each of its watchers, because each watcher gets its own copy of an event. The table never rejects a
+//! watch on a short path. Instead, the shard limits the memory of all watches ([`WatchTable::bytes`]).
 //!
 //! Invariants:
 //! - A path has a slot if and only if it is watched.
-//! - A watcher's list contains every slot that it watches. It may also contain stale slots, which are swept when they
-//!   outnumber the live ones.
-//! - The counters match the stored words.
+//! - A watcher's list contains every slot that it watches. It may also contain stale slots, which it no longer
+//!   watches. Stale slots are removed when they outnumber the live ones.
+//! - The table's counters agree with the watches that are stored in the paths' watcher lists.
 
 mod burst;
 mod census;
@@ -275,7 +275,8 @@ impl WatchTable {
     /// number of watches that it visited. A [`Burst`] needs fewer visits for many events.
     ///
     /// As in Apache, ancestors are searched only for data table events, and only if recursive watches exist. The caller
-    /// checks whether the watcher may read the znode. The watch is consumed either way (`WatchManager`).
+    /// checks whether the watcher may read the znode. A one-shot watch is removed even if that check fails, as in
+    /// Apache's `WatchManager`.
     pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) -> usize {
         debug_assert!(
             matches!(
@@ -334,8 +335,8 @@ impl WatchTable {
         steps
     }
 
-    /// Whether firing an event at `path` may collect more than `max` recursive watches. One watcher can have one at
-    /// every ancestor, so the number of watchers does not bound them.
+    /// Whether an event at `path` may trigger more than `max` recursive watches on its ancestors. There can be far more
+    /// such watches than watchers, because one watcher can watch every ancestor.
     #[inline]
     pub fn has_more_above(&self, path: &str, max: usize) -> bool {
         self.recursive_watches > max
@@ -434,8 +435,9 @@ impl WatchTable {
         })
     }
 
-    /// Visits some of the paths with data watches, starting at position `from`, which is 0 at first. Returns the next
-    /// position, or `None` at the end. A unit of `work` is a path, a watcher or 64 bytes of a path.
+    /// Visits some of the paths with data watches, starting at position `from` (0 for the first call). Returns the
+    /// position for the next call, or `None` at the end. `work` limits the effort: each path, each watcher and every 64
+    /// bytes of a path cost one unit.
     ///
     /// The table may change between calls. A watch that exists throughout is visited exactly once.
     pub fn list_some(

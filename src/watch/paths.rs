@@ -253,7 +253,7 @@ impl Paths {
     }
 }
 
-/// The better mixed half of a hash.
+/// The upper 32 bits of a hash, which are better mixed than the lower ones.
 const fn upper_half(hash: u64) -> u32 {
     (hash >> 32) as u32
 }

@@ -43,7 +43,7 @@ impl Perms {
 /// An identity: a scheme and an id within it (`org.apache.zookeeper.data.Id`).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Id<'a> {
-    /// "world", "digest", "ip", "auth", "super", "x509", "sasl" ...
+    /// The authentication scheme, such as "world", "digest", "ip", "auth", "super", "x509" or "sasl".
     pub scheme: Cow<'a, str>,
     /// The id, in the format of the scheme.
     pub id: Cow<'a, str>,

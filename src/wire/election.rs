@@ -157,7 +157,7 @@ fn host_and_port(word: &str) -> Option<(&str, u16)> {
         Some(inner) => inner.split_once("]:")?,
         None => word.split_once(':')?,
     };
-    // `parse` refuses a second colon.
+    // An IPv6 host without brackets is rejected here, because its extra colons make the port unparsable.
     Some((host, port.parse().ok()?)).filter(|(host, _)| !host.is_empty())
 }
 

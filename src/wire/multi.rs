@@ -112,8 +112,8 @@ pub fn decode_multi<'a>(reader: &mut Reader<'a>) -> Result<Vec<MultiOp<'a>>, Dec
     }
 }
 
-/// The indexes of the `create2` operations in a multi, in ascending order. Their results must include a stat, and the
-/// transaction alone may not show that the client requested `create2`.
+/// The indexes of the `create2` operations in a multi, in ascending order. The results of these operations must include
+/// a stat. The indexes are needed because the transaction alone may not show that the client requested `create2`.
 pub fn create2s(ops: impl IntoIterator<Item = OpCode>) -> Vec<u32> {
     (0..).zip(ops).filter(|(_, op)| *op == OpCode::CREATE2).map(|(place, _)| place).collect()
 }

@@ -166,8 +166,8 @@ pub struct LearnerInfo {
     /// The id of the learner's history.
     pub history: HistoryId,
     /// Whether the learner supports closing a session in several transactions. Such a learner never revives a partly
-    /// closed session. It also accepts that the leader answers requests of different sessions out of order. Apache
-    /// servers and earlier releases do not support this.
+    /// closed session. It also accepts that the leader answers requests of different sessions out of order. False for
+    /// Apache servers and for earlier releases of this server.
     pub ends_in_steps: bool,
 }
 
@@ -189,7 +189,7 @@ impl LearnerInfo {
         out.put_i64(server.0);
         out.put_i32(PROTOCOL_VERSION);
         out.put_i64(config_version);
-        // Written even if unknown, because another field follows.
+        // Write the history id even if it is unknown, because the next field must keep its offset.
         out.put_i64(history.0.cast_signed());
         out.put_i32(ENDS_IN_STEPS);
         out.into()
@@ -317,9 +317,9 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// The entries for [`moved_to_bytes`] that tell a learner that a session is alive, but that the learner may not serve
-/// it. The entries are the session's id followed by [`SessionId::NONE`]. Learners of earlier releases do not know this
-/// form, and treat the session as moved.
+/// Builds the entries for [`moved_to_bytes`] that mark a session as withheld: it is alive, but the learner may not
+/// serve it. The entries are the session's id followed by [`SessionId::NONE`]. Learners of earlier releases do not know
+/// this form, and treat the session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
 }

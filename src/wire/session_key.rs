@@ -5,7 +5,7 @@
 //! servers and earlier releases ignore:
 //! - after the digest of a transaction that changes no znode: a `createSession`, or an error with a dedicated code;
 //! - in a snapshot, in an access control list that no znode uses;
-//! - at the end of the first packets between a learner and its leader, which say only whether a key is in use.
+//! - at the end of the first packets between a learner and its leader (only whether a key is in use, not the key).
 
 use std::fmt;
 
@@ -29,7 +29,8 @@ pub const GENERATIONS: u8 = 64;
 pub enum KeyStage {
     /// All members know the key, and new sessions get passwords derived from it.
     InUse,
-    /// A server that does not know the key has joined. Clients get Apache's passwords.
+    /// The key is no longer used, because a server that does not know it has joined. Clients get passwords that are
+    /// computed with Apache's algorithm.
     Withdrawn,
 }
 
@@ -99,7 +100,7 @@ impl SessionKey {
 
     /// Appends the key to a `createSession` or error record that begins at offset `start` of `record`.
     pub fn append_to(self, record: &mut Vec<u8>, start: usize) {
-        // Zero padding reads as digest version 0, which means no digest.
+        // If the record has no digest, pad it with zeros. They decode as digest version 0, which means "no digest".
         record.resize(start + OFFSET, 0);
         record.extend_from_slice(&self.to_bytes());
     }
@@ -127,8 +128,8 @@ impl SessionKey {
 impl KeyChange {
     /// The key change in a transaction record. Returns `None` for nearly all records.
     ///
-    /// An Apache leader drops the trailing bytes, and so the key, when it passes on an error transaction. A withdrawal
-    /// still takes effect in that case, because its error code is enough to identify it.
+    /// An Apache leader that passes on an error transaction drops its trailing bytes, which hold the key. A withdrawal
+    /// of the key still takes effect in that case, because the error code alone identifies a withdrawal.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);

@@ -138,7 +138,7 @@ pub enum Txn<'a> {
 /// One operation of a multi.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SubTxn<'a> {
-    /// Its operation; [`OpCode::ERROR`] throughout a failed multi.
+    /// The operation's type. In a failed multi, every operation has the type [`OpCode::ERROR`].
     pub op: OpCode,
     /// The body. Never a multi.
     pub txn: Txn<'a>,
@@ -149,7 +149,7 @@ pub struct SubTxn<'a> {
 pub struct TxnDigest {
     /// The version of the digest algorithm. See [`TxnDigest::VERSION`].
     pub version: i32,
-    /// The sum over all znodes.
+    /// The sum of the digests of all znodes.
     pub tree: u64,
 }
 
@@ -348,7 +348,7 @@ mod tests {
         let header = TxnHeader { session: SessionId(1), cxid: 2, zxid: Zxid(3), time: WallTime(4), op };
         for digest in [None, Some(TxnDigest { version: TxnDigest::VERSION, tree: u64::MAX - 5 })] {
             if digest.is_some() && txn == (Txn::CloseSession { paths: None }) {
-                continue; // Apache cannot tell these two apart either.
+                continue; // The digest would be where the path list belongs, which is ambiguous in Apache too.
             }
             let record = TxnRecord { header, txn: txn.clone(), digest };
             let mut out = Vec::new();

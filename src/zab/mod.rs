@@ -157,8 +157,8 @@ pub struct Options {
     /// For a leader: the longest record in a DIFF. Longer ones, which only earlier releases wrote, force a snapshot
     /// because Apache's learners reject them.
     pub record_bytes_max: usize,
-    /// For a learner: the leader's epoch as reported by a quorum of other members, or 0. If 0, the leader's epoch must
-    /// be within [`Epoch::LEAP_MAX`] of this server's accepted epoch.
+    /// For a learner: the leader's epoch as reported by a quorum of other members, or 0 if no quorum reported it.
+    /// Without such a report, the learner accepts only an epoch within [`Epoch::LEAP_MAX`] of its own accepted epoch.
     pub reported_epoch: Epoch,
     /// The history id of this server's data.
     pub history: HistoryId,
@@ -207,10 +207,10 @@ impl Options {
         Duration::from_millis(self.epoch_patience_ms).min(self.init_timeout())
     }
 
-    /// How long a member answers reads after its state was last known to be current: one and a half ticks. The member
-    /// renews the lease every half tick, so a renewal can be a whole tick late without causing a gap. A learner's lease
-    /// ends at most a quarter tick after its leader's. Together this stays below two ticks, the longest time for which
-    /// a client may get answers after its session has ended.
+    /// The length of the read lease, one and a half ticks. A member answers reads for this long after its state was
+    /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
+    /// causing a gap. A learner's lease ends at most a quarter tick after its leader's. The sum is below two ticks,
+    /// which is the longest time for which a client may get answers after its session has ended.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }
@@ -250,10 +250,10 @@ impl Options {
         })
     }
 
-    /// The greater of `epoch` and the epoch in the version of the newest configuration. The configuration can be ahead
-    /// if the data was wiped or restored but the configuration files were kept. In a lower epoch, every reconfiguration
-    /// would get an older version than the present one, and members would ignore it. A version that is more than
-    /// [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is ignored.
+    /// The greater of `epoch` and the epoch of the newest configuration's version, which is a zxid. The configuration's
+    /// epoch can be greater if the data was wiped or restored but the configuration files were kept. A leader with a
+    /// lower epoch would give every reconfiguration an older version than the present one, and members would ignore it.
+    /// A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is ignored.
     fn epoch_of_configuration(&self, epoch: Epoch) -> Epoch {
         let made_in = Zxid(self.newest().version.max(0)).epoch();
         if made_in.is_in_reach_of(epoch) { made_in.max(epoch) } else { epoch }

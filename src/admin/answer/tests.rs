@@ -294,7 +294,7 @@ fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    // Apache lacks the first three. It reports the last through its admin server (and in `mntr` up to 3.4).
+    // Apache lacks the three prefixes. The fsync count is in its admin server, but not in its `mntr` after 3.4.
     let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_fsync_threshold_exceed_count"];
     let strangers: Vec<_> = answer(Word::Mntr, &status)
         .lines()

@@ -20,14 +20,14 @@ impl Panel {
         Self { json, queries: Vec::new() }
     }
 
-    /// A single present value. `unit` is one of Grafana's unit ids.
+    /// A panel that shows one current value. `unit` is one of Grafana's unit ids.
     pub(super) fn stat(title: &str, unit: &str, description: &str) -> Self {
         let defaults = json!({ "unit": unit, "noValue": "-", "color": { "mode": "fixed", "fixedColor": "text" } });
         let options = json!({ "graphMode": "none", "colorMode": "value", "reduceOptions": { "calcs": ["last"] } });
         Self::new("stat", title, description, defaults, options)
     }
 
-    /// Lines over time.
+    /// A panel that plots each series as a line over time.
     pub(super) fn graph(title: &str, unit: &str, description: &str) -> Self {
         let defaults = json!({
             "unit": unit,
@@ -42,7 +42,7 @@ impl Panel {
         Self::new("timeseries", title, description, defaults, options)
     }
 
-    /// One bar of states for each series.
+    /// A panel with one horizontal bar for each series, which shows the state of that series over time.
     pub(super) fn timeline(title: &str, description: &str) -> Self {
         let defaults = json!({ "color": { "mode": "fixed" }, "custom": { "fillOpacity": 80, "lineWidth": 0 } });
         let options = json!({ "mergeValues": true, "showValue": "auto", "legend": { "showLegend": false } });
@@ -76,8 +76,8 @@ impl Panel {
         self
     }
 
-    /// Adds a query. In `promql`, `{@` starts a selector for the chosen servers, `{#` starts one for the whole
-    /// ensemble, and `[]` is the range of a rate.
+    /// Adds a query. `promql` may use three abbreviations. `{@` starts a selector for the servers that the viewer has
+    /// chosen, and `{#` starts a selector for the whole ensemble. `[]` stands for the time range of a rate.
     pub(super) fn query(mut self, legend: &str, promql: &str) -> Self {
         let promql = promql
             .replace("{@", r#"{#, instance=~"$instance""#)

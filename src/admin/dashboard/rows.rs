@@ -10,8 +10,9 @@ const STAGES: &str = "zoo_stage_duration_seconds";
 const READS: &str = r#", operation=~"get.*|exists|multiRead""#;
 const WRITES: &str = r#", operation=~"create|create2|createContainer|createTTL|delete|setData|setACL|multi""#;
 
-/// A quantile over all chosen servers. Prometheus stores either the native or the classic form of a histogram, so the
-/// query asks for both. `matchers` is empty or starts with a comma.
+/// The query for a quantile over all servers that the viewer has chosen. Prometheus stores either the native or the
+/// classic form of a histogram, so the query asks for both. `matchers` holds additional label matchers, and must be
+/// empty or start with a comma.
 fn quantile(quantile: f64, histogram: &str, matchers: &str, by: &str) -> String {
     let classic_by = if by.is_empty() { "le".to_owned() } else { format!("le, {by}") };
     format!(

@@ -6,7 +6,7 @@ use super::histogram::Histogram;
 #[derive(Debug)]
 pub struct Family {
     pub(super) name: &'static str,
-    /// One line without backslashes.
+    /// The help text. It must be a single line without backslashes.
     pub(super) help: &'static str,
     pub(super) kind: Kind,
     pub(super) series: Vec<Series>,

@@ -8,7 +8,7 @@ use super::{protobuf, text};
 /// An exposition format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Text with the samples that have these names, or with all samples if there are no names.
+    /// The text format. It includes only the samples whose names are in the set, or all samples if the set is empty.
     Text(BTreeSet<String>),
     /// Protobuf, with native histograms.
     Protobuf,

@@ -1,6 +1,7 @@
 //! Converts latencies to Prometheus's histograms, in seconds.
 //!
-//! The recorded buckets are less than 1% wide. Each one counts towards the bucket that contains its middle.
+//! The server records latencies in buckets that are less than 1% wide. The whole count of such a bucket goes to the
+//! Prometheus bucket that contains its midpoint.
 
 use crate::latency;
 
@@ -39,13 +40,13 @@ impl Histogram {
             native: Vec::new(),
         };
         for (us, count) in latencies.buckets() {
-            // Recording rounds down, so the bucket ends just before the next microsecond.
+            // Use the bucket's midpoint. Values were rounded down, so the bucket really extends to `us.end() + 1`.
             histogram.add((us.start() + us.end() + 1) as f64 / 2e6, count);
         }
         histogram
     }
 
-    /// Adds values that are not smaller than any added before.
+    /// Adds `count` values of `seconds` each. The caller must add values in ascending order.
     fn add(&mut self, seconds: f64, count: u64) {
         self.classic.iter_mut().filter(|(bound, _)| seconds <= *bound).for_each(|(_, total)| *total += count);
         if seconds < ZERO_THRESHOLD {

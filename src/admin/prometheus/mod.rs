@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `family` | Prometheus's data model |
 //! | `apache` | Apache's families |
-//! | `window` | the values of ten minutes ago, for the quantiles of Apache's summaries |
+//! | `window` | keeps earlier copies of Apache's summaries, so that quantiles cover only the last ten minutes |
 //! | `own` | the `zoo_*` and `process_*` families |
 //! | `histogram` | converts latencies to classic and native histograms |
 //! | `text`, `protobuf` | the two exposition formats |

@@ -11,8 +11,8 @@ use crate::ids::ServerId;
 use crate::latency::{Histogram, Stage};
 use crate::time::WallTime;
 
-/// Maximum number of learners with their own series. Unknown servers choose their ids, so they could otherwise create
-/// any number of series.
+/// Maximum number of learners with their own series. A server outside the configuration can connect with any id, so
+/// without this limit it could create any number of series.
 const LEARNERS_MAX: usize = 64;
 
 /// The counters of `mntr` that Apache's provider lacks, each with its name here and its help text.
@@ -143,7 +143,7 @@ fn of_identity(facts: &Facts) -> [Family; 3] {
 }
 
 fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
-    // Several unassigned opcodes share the name `unknown`.
+    // Merge the latencies by name, because several unassigned opcodes share the name `unknown`.
     let mut operations = BTreeMap::<_, Histogram>::new();
     for (name, latencies) in monitor.operations.iter() {
         operations.entry(name).and_modify(|known| known.merge(latencies)).or_insert_with(|| latencies.clone());

@@ -1,8 +1,8 @@
 //! The sliding window of the quantiles in Apache's summaries.
 //!
-//! The threads that record values know nothing about windows. Instead, a copy of all summaries is kept every two
-//! minutes, and a quantile comes from the difference between the present values and the oldest copy. As in Apache's
-//! server (`TimeWindowQuantiles`), the window is therefore between eight and ten minutes long.
+//! The threads that record values know nothing about windows. Instead, this module saves a copy of all summaries every
+//! two minutes. It computes a quantile from the difference between the current values and the oldest copy. The window
+//! is therefore between eight and ten minutes long, as in Apache's server (`TimeWindowQuantiles`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

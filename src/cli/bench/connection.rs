@@ -111,11 +111,11 @@ pub(super) struct Connection {
     pub(super) stream: Option<Socket>,
     /// Index of the host. Advances to the next host on failure.
     pub(super) host: usize,
-    /// The start of an incomplete frame.
+    /// The received bytes of a frame that has not arrived completely.
     pub(super) input: Vec<u8>,
     output: Vec<u8>,
     written: usize,
-    /// A ring buffer, indexed by the low bits of the request counters `sent` and `answered`.
+    /// The outstanding requests, in a ring buffer. The low bits of the counters `sent` and `answered` are its indexes.
     slots: Box<[Slot]>,
     /// Maximum number of slots in use.
     outstanding_max: u64,
@@ -126,7 +126,7 @@ pub(super) struct Connection {
     pub(super) zxid_seen: i64,
     credentials: Credentials,
     pub(super) timeout_ms: u32,
-    /// When something was last written.
+    /// The time of the last write to the socket.
     pub(super) written_at: u64,
     /// Start of the connect latency measurement.
     pub(super) open_since: u64,

@@ -28,7 +28,8 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A nearly uniform number below `bound`, from the high half of a product (Lemire).
+    /// Returns a nearly uniform random number below `bound`. It multiplies a random number by `bound` and keeps the
+    /// high half of the product (Lemire's method).
     pub(super) const fn below(&mut self, bound: u32) -> u32 {
         (((self.next() >> 32) * bound as u64) >> 32) as u32
     }
@@ -148,7 +149,7 @@ mod tests {
     #[test]
     fn zipfian_follows_its_law() {
         let counts = counts(Distribution::Zipfian, 1000, 1_000_000);
-        // Rank r has a share of r^-0.99 / 7.73 (zeta of 1000).
+        // The r-th most popular key gets a share of r^-0.99 / 7.73, where 7.73 is the sum of r^-0.99 over all keys.
         assert!((120_000..139_000).contains(&counts[0]), "{}", counts[0]);
         assert!((60_000..70_000).contains(&counts[1]), "{}", counts[1]);
         let tail: u32 = counts[500..].iter().sum();

@@ -18,8 +18,9 @@
 //! | [`report`] | HTML comparison of runs |
 //! | [`stages`] | stage latencies reported by the servers |
 //!
-//! The generator must not be the bottleneck. A request needs no allocation, formatting or system call: it copies a
-//! template, fills in numbers and takes a ring slot. A batch costs one read, one write and one clock reading.
+//! The generator must not be the bottleneck, so a request needs no allocation, formatting or system call. The generator
+//! copies a pre-encoded request, fills in its numbers and records it in a ring buffer. A whole batch of requests costs
+//! one read, one write and one clock reading.
 
 mod args;
 mod churn;

@@ -12,10 +12,11 @@ use super::connection::Op;
 use super::record::Faults;
 use super::stages::{self, Told};
 
-/// The format of the JSON.
+/// Identifies the format of the JSON result file.
 pub(super) const FORMAT: &str = "zoo-bench-1";
 
-/// Percentile steps per halving of the distance to 100 %, as in HdrHistogram's own files.
+/// The resolution of a percentile file, as in HdrHistogram's own files. The file has this many rows from 0 to 50 %, as
+/// many from 50 to 75 %, and so on.
 const TICKS_PER_HALF: u32 = 5;
 
 /// One second of the measured time.
@@ -40,7 +41,7 @@ pub(super) struct Outcome {
     pub(super) seconds: f64,
     pub(super) operations: u64,
     pub(super) all: Histogram<u64>,
-    /// Number of operation types in `all`.
+    /// The number of operation types whose latencies are merged in the histogram `all`.
     pub(super) headline_count: usize,
     pub(super) by_operation: BTreeMap<Op, Histogram<u64>>,
     pub(super) timeline: Vec<Moment>,
@@ -50,7 +51,7 @@ pub(super) struct Outcome {
     pub(super) received_bytes: u64,
     /// CPU time of the generator during warm-up and measurement, as a fraction of one core.
     pub(super) generator_cores: f64,
-    /// Stage latencies from the servers; empty if not requested.
+    /// The time that requests spent in each server stage. Empty without `--server-stages`.
     pub(super) stages: Vec<Told>,
 }
 

@@ -158,7 +158,7 @@ mod tests {
         assert!(timeline.add(&second(0, 1000)).is_none());
         let both = timeline.add(&second(0, 2000)).expect("both have spoken");
         assert_eq!((both.operations, both.p50_us, both.max_us), (20, 1.0, 2.0));
-        // One part of the run ends during second 2, and the next part completes that second.
+        // A run can be measured in several parts. Here one part ends during second 2, and the next completes it.
         let part = Second { is_whole: false, ..second(2, 1000) };
         assert!(timeline.add(&part).is_none() && timeline.add(&part).is_none());
         timeline.add(&second(2, 1000));

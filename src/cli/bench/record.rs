@@ -14,7 +14,7 @@ const LATENCY_MAX: u64 = 3_600_000_000_000;
 /// Significant digits of latencies.
 const DIGITS: u8 = 3;
 
-/// Wrong answers that are kept as examples.
+/// The maximum number of wrong answers that are kept as examples.
 const EXAMPLES_MAX: usize = 5;
 
 const SECOND: u64 = 1_000_000_000;
@@ -161,7 +161,7 @@ impl Recorder {
         self
     }
 
-    /// Records only faults.
+    /// Creates a recorder that counts faults but measures no latencies.
     pub(super) fn silent() -> Self {
         Self::new(u64::MAX, u64::MAX, &[], None)
     }
@@ -274,7 +274,7 @@ impl Recorder {
         }
         if let Some(seconds) = &self.seconds {
             let second = Second { number: self.second, is_whole, values, errors: self.faults.count() };
-            // The receiver may be gone. The totals are kept regardless.
+            // Ignore the error if the progress display is gone. The totals do not depend on this report.
             let _ = seconds.send(second);
         }
     }

@@ -67,7 +67,7 @@ impl Layout {
     }
 }
 
-/// A create request whose data contains placeholder `place`.
+/// Builds a create request. `place` selects the placeholder (0 or 1) whose number is written into the znode's data.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
@@ -251,7 +251,7 @@ impl Work for Requests {
                     if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
                 let slot = Slot { since, key: connection.counter, op };
                 connection.push(template, &[connection.number, connection.counter], slot);
-                // Move to the next name after each delete. By the time the counter wraps, the first name is free again.
+                // Use a new znode name after each delete. When the counter wraps, the first znode is long gone.
                 if connection.step == 1 {
                     connection.counter = (connection.counter + 1) % NUMBER_MAX;
                 }

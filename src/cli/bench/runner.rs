@@ -34,7 +34,7 @@ use crate::tls::Connector;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::path;
 
-/// Files that this process needs besides its connections.
+/// The number of file descriptors that this process needs in addition to those of its connections.
 const FILES_SPARE: u64 = 100;
 
 /// Limits on outstanding requests and bytes, across all connections, during setup and cleanup.
@@ -44,13 +44,14 @@ const BATCH_BYTES: u32 = 32 << 20;
 /// Errors that count as success. `THERE` is for creating znodes that may exist, and `GONE` is for removing znodes.
 const THERE: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
 const GONE: &[ErrorCode] = &[ErrorCode::NO_NODE];
-/// The ephemeral of a lost session remains until the session expires, so its parent cannot be deleted.
+/// Like `GONE`, but also accepts a parent that is not empty. The ephemeral of a lost session remains until the session
+/// expires, and until then its parent cannot be deleted.
 const GONE_OR_IN_USE: &[ErrorCode] = &[ErrorCode::NO_NODE, ErrorCode::NOT_EMPTY];
 
 /// How long the closing of all sessions may take.
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 
-/// Why there is no result.
+/// The reason why a run produced no result.
 #[derive(Debug)]
 pub(super) enum Failure {
     /// The command line is invalid.
@@ -449,7 +450,7 @@ impl<'a> Runner<'a> {
             if left.is_zero() || self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            // A part that ran out of time leaves some znodes behind.
+            // Accept existing znodes: if the previous round ran out of time, it did not delete all of them.
             self.batch("creating znodes", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
             if self.stop.load(Ordering::Relaxed) {
                 break;
@@ -492,7 +493,7 @@ impl<'a> Runner<'a> {
         let records = together(&mut self.workers, works, &plan, |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
-        // The part ends early if its work is done or a signal arrives, and late if it waits for responses.
+        // Count only the time inside the window. A part can end early (work done, signal) or late (slow responses).
         let now = self.clock();
         measured.cpu += cpu_time() - cpu;
         measured.wall_ns += now - begin;
@@ -526,7 +527,7 @@ impl<'a> Runner<'a> {
         }
         if args.workload.wants_parents() && made.has_scratch {
             if args.workload == Workload::Ephemeral {
-                // The last ephemerals were not deleted. Closing their sessions removes them.
+                // Some ephemerals may be left, which would block deleting their parents. Close their sessions.
                 self.close_sessions()?;
                 self.all(u64::MAX, true, |_| Opening)?;
             }
@@ -587,7 +588,8 @@ fn share(count: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| Box::new((thread..count).step_by(threads as usize).map(|number| [number, 0]))
 }
 
-/// Like `share`, but for each of a thread's keys, yields every child of that key.
+/// Partitions the keys among the threads like `share`. For each key of a thread, yields one `[key, child]` pair per
+/// child.
 fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| {
         let keys = (thread..count).step_by(threads as usize);

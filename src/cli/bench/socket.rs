@@ -91,7 +91,8 @@ impl Secured {
     }
 }
 
-/// Reads until `out` is full or the socket is drained, because the poller reports only new data.
+/// With TLS, reads until `out` is full or the socket is drained. The poller reports only newly arrived data, so it
+/// would not report data that is left in the socket.
 impl Read for Socket {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.stream.read(out) };

@@ -1,4 +1,5 @@
-//! Stage latencies that servers report in mntr as `zk_stage_STAGE_FIGURE`, in microseconds.
+//! The time that requests spend in each processing stage of a server. Servers report it in `mntr`, in microseconds,
+//! with keys of the form `zk_stage_<stage>_<statistic>`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -13,7 +13,7 @@ pub(super) const DIGITS: usize = 9;
 pub(super) const NUMBER_MAX: u32 = 999_999_999;
 
 /// The placeholders for a request's first and second number (indexes 0 and 1), for use in a path or in data. They
-/// consist of control characters, which no valid path contains.
+/// consist of control characters, so they cannot be confused with a part of a valid path.
 pub(super) const PLACES: [&str; 2] = [PLACE_0, PLACE_1];
 const PLACE_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
 const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
@@ -48,7 +48,9 @@ impl Template {
         Self { frame, gaps }
     }
 
-    /// Renumbers the placeholders in groups: each run of `each` consecutive placeholders shares one number.
+    /// Splits the placeholders into groups of `each`, in frame order. The first group is then filled with a request's
+    /// first number, the second group with its second number, and so on. This gives each operation of a multi its own
+    /// key.
     pub(super) fn renumbered(mut self, each: usize) -> Self {
         for (at, gap) in self.gaps.iter_mut().enumerate() {
             gap.1 = at / each;
@@ -74,7 +76,7 @@ impl Template {
     }
 }
 
-/// Nine digits of a number.
+/// Formats a number as nine decimal digits, with leading zeros.
 pub(super) fn digits(number: u32) -> [u8; DIGITS] {
     assert!(number <= NUMBER_MAX, "numbers of requests are bounded by the options and by NUMBER_MAX");
     let mut digits = [b'0'; DIGITS];
@@ -86,7 +88,8 @@ pub(super) fn digits(number: u32) -> [u8; DIGITS] {
     digits
 }
 
-/// Znode data: the key's nine digits if they fit, then letters.
+/// The data that the benchmark stores in a znode. It starts with the key's nine-digit number, if the data is long
+/// enough for that. The rest is filled with letters.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     len: usize,

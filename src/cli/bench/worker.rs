@@ -34,7 +34,8 @@ const RETRY: u64 = 100_000_000;
 /// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// How long the worker waits for responses after the last request, or for any connection to open, in nanoseconds.
+/// A timeout in nanoseconds. It limits the wait for the responses after the last request, and the time that the worker
+/// runs without any open connection.
 const PATIENCE: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
@@ -79,7 +80,8 @@ pub(super) trait Work {
         Err("unexpected watch event")
     }
 
-    /// Whether all requests have been issued. The plan stops endless workloads.
+    /// Whether all requests have been issued. An endless workload never returns true, and runs until the plan's end
+    /// time.
     fn is_done(&self) -> bool {
         false
     }
@@ -95,7 +97,7 @@ pub(super) trait Work {
 pub(super) enum After {
     /// Send the next request.
     Go,
-    /// Send the next request, and also serve the thread's first connection, which was waiting for this response.
+    /// Send the next request. Also let the thread's first connection send, because it was waiting for this response.
     First,
     /// The session and its connection are closed.
     Ended,
@@ -106,7 +108,7 @@ pub(super) enum After {
 pub(super) struct Plan<'a> {
     /// No requests are issued after this time.
     pub(super) until: u64,
-    /// `None` for a closed loop.
+    /// The fixed request rate. With `None`, each connection sends a new request as soon as a response arrives.
     pub(super) pace: Option<Pace>,
     /// Set by another thread to stop early.
     pub(super) stop: &'a AtomicBool,
@@ -181,7 +183,8 @@ pub(super) struct Worker {
     issuing: bool,
     /// Whether opening connections is part of the workload.
     churns: bool,
-    /// At a fixed rate: the connection that is due next, and the number of completed rounds.
+    /// At a fixed rate the connections take turns. This holds the index of the connection whose request is due next,
+    /// and the number of times that all connections have had their turn.
     turn: (usize, u64),
     /// When a connection was last open.
     open_at: u64,
@@ -282,7 +285,7 @@ impl Worker {
                 self.look_after(work, plan, record, now)?;
             }
         }
-        // A workload that has completed has no unsent requests.
+        // Record the requests that were due but never sent. A workload that has completed has none.
         if let Some(pace) = plan.pace.as_ref().filter(|_| !work.is_done()) {
             self.count_never_made(work.op(), pace, plan.until.min(now), record);
         }
@@ -292,7 +295,7 @@ impl Worker {
     /// Starts the first requests or connections.
     fn begin<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         self.open_some(plan, record, now)?;
-        // Paced connections wait for their due time.
+        // Skip the connections that follow a fixed rate: they send only when a request is due.
         let paced = plan.pace.as_ref().map_or(0, |pace| pace.paced(self.connections.len()));
         for at in paced..self.connections.len() {
             self.serve(at, work, plan, record, now)?;
@@ -306,13 +309,13 @@ impl Worker {
         pace.due(self.connections[at].number, round)
     }
 
-    /// The connections that have requests due by `now`, each once.
+    /// Adds to `due` each connection that has a request due by `now`. No connection is added twice.
     fn collect_due(&mut self, pace: &Pace, now: u64, due: &mut Vec<usize>) {
         while self.due(pace) <= now {
             let (at, round) = self.turn;
             let connection = &mut self.connections[at];
             connection.owed += 1;
-            // Connections become due in round-robin order, so after one round the list contains all of them.
+            // The connections become due in turn, so any entry after a full round would be a duplicate.
             if due.len() < self.connections.len() {
                 due.push(at);
             }
@@ -392,7 +395,7 @@ impl Worker {
                         connection.made += 1;
                         record.made_late(now.saturating_sub(since), now);
                     }
-                    // A churn session that has started runs to completion.
+                    // Stop issuing requests, except in churn workloads: they finish each started session.
                     None if !self.issuing && !W::CHURNS => break,
                     None => {
                         if !work.next(connection, now) {
@@ -464,7 +467,7 @@ impl Worker {
                 Ok((read_at, is_waiting)) => (now, is_first_waiting) = (Some(read_at), is_waiting),
                 Err(lost) => return self.lose(at, &lost, work, plan, record),
             }
-            // The connect request can only be written after the TLS handshake.
+            // This read may have completed the TLS handshake, so try to write the waiting connect request.
             let connection = &mut self.connections[at];
             if connection.state == State::Opening
                 && connection.has_output()
@@ -484,7 +487,8 @@ impl Worker {
         if self.down.is_empty() { Ok(()) } else { self.open_some(plan, record, now) }
     }
 
-    /// Reads and handles available data. Returns the time of the read, and whether the first connection must be served.
+    /// Reads and handles available data. Returns the time of the read, and whether the thread's first connection was
+    /// waiting for one of these responses and may now send.
     fn receive<W: Work>(
         &mut self,
         at: usize,
@@ -539,7 +543,7 @@ impl Worker {
                 After::First => is_first_waiting = true,
                 After::Go => {}
             }
-            // A short read drains the socket, unless an EOF or an error is pending.
+            // A short read means that the socket is empty. Read again only to get a pending EOF or error.
             if len < self.buffer.len() && !has_ended {
                 return Ok((now, is_first_waiting));
             }
@@ -722,7 +726,7 @@ impl<W: Work> Turn<'_, '_, W> {
     fn session(&mut self, frame: &[u8]) -> Result<(), Lost> {
         if !self.connection.session_granted(frame).map_err(Lost::Protocol)? {
             self.record.faults.sessions_lost += 1;
-            // The server closes the connection after this response. The next connection requests a new session.
+            // The session has expired. The server now closes the connection, and the next one opens a new session.
             return Ok(());
         }
         if W::CHURNS {

@@ -48,7 +48,7 @@ impl Answer {
         self.field("data", text).field("data_base64", data.map(|data| BASE64.encode(data)))
     }
 
-    /// Adds a stat to the object, and to the text if it was asked for.
+    /// Adds a stat to the JSON object. Also adds it to the text if the user asked for the stat.
     pub(super) fn stat(self, stat: &Stat, is_asked_for: bool) -> Self {
         let answer = if is_asked_for { self.line(print::stat(stat)) } else { self };
         let hex = |number: i64| format!("0x{number:x}");

@@ -102,7 +102,7 @@ impl Invocation {
                 break;
             };
             let option = option.strip_prefix('-').unwrap_or(option);
-            // Two spellings that zkCli does not have: --server=host:port, -Dkey=value.
+            // Unlike zkCli, also accept a value that is attached to its option: --server=host:port, -Dkey=value.
             let (option, attached) = match option.split_once('=') {
                 _ if option.len() > 1 && option.starts_with('D') => ("D", Some(&option[1..])),
                 Some((option, value)) => (option, Some(value)),
@@ -153,7 +153,7 @@ impl Invocation {
         Ok(Some(()))
     }
 
-    /// Also accepts `--json` after the command. No command has an option with that name.
+    /// Accepts `--json` after the command too. This is unambiguous, because no command has an option with that name.
     fn take_json_option(&mut self) {
         let end = self.command.iter().position(|word| word == "--").unwrap_or(self.command.len());
         if let Some(at) = self.command[..end].iter().position(|word| word == "--json") {

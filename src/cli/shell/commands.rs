@@ -245,7 +245,7 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     Ok(Answer::default())
 }
 
-/// Deletes the leaves first, in multis.
+/// Deletes a subtree, children before their parents. The deletes are batched in multi requests.
 fn delete_all(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let client = context.client;
     let batch_len: i64 = match parsed.value("b") {
@@ -278,7 +278,8 @@ fn wait_for_batch(batch: PendingMulti<'_>) -> Result<(), Failure> {
     })
 }
 
-/// Whether to set a watch: with `-w`, or with the deprecated second argument, which prints a warning.
+/// Whether the command should set a watch. The user requests one with `-w` or with a second argument. That argument is
+/// deprecated, so using it prints a warning.
 fn wants_watch(context: &Context<'_>, parsed: &Parsed, name: &str, options: &str) -> bool {
     if parsed.words.len() > 1 {
         context.screen.complain(format!(

@@ -32,7 +32,7 @@ fn candidates(line: &str, children: impl FnOnce(&str) -> Vec<String>) -> (usize,
     let start = line.trim_end_matches(|c: char| !c.is_whitespace()).len();
     let word = &line[start..];
     let mut found: Vec<String> = if let Some(slash) = word.rfind('/').filter(|_| word.starts_with('/')) {
-        // Only the root ends in a slash.
+        // Drop the last slash from the parent's path, unless the parent is the root.
         let (parent, prefix) = (&word[..slash.max(1)], &word[slash + 1..]);
         let children = children(parent).into_iter().filter(|child| child.starts_with(prefix));
         children.map(|child| format!("{}/{child}", if slash == 0 { "" } else { parent })).collect()
@@ -48,7 +48,7 @@ impl rustyline::completion::Completer for Completer {
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
         Ok(candidates(&line[..pos], |parent| {
-            // Do not block completion while disconnected.
+            // Offer no paths while disconnected, because the request would block the editor.
             if !self.client.state().is_connected() {
                 return Vec::new();
             }
@@ -57,8 +57,8 @@ impl rustyline::completion::Completer for Completer {
     }
 }
 
-/// Provides no hints. The editor calls this hook after each edit, so it is used to record the current line. The screen
-/// redraws that line after an event.
+/// Provides no hints. The editor calls this hook after each edit, so the shell uses it to record the line being typed.
+/// The screen needs that line to redraw it after printing a watch event.
 impl Hinter for Completer {
     type Hint = String;
 
@@ -68,7 +68,8 @@ impl Hinter for Completer {
     }
 }
 
-/// Highlights nothing. The editor also calls this after each cursor move, so it records the cursor position.
+/// Highlights nothing. The editor calls this hook after each cursor move, so the shell uses it to record the cursor
+/// position.
 impl Highlighter for Completer {
     fn highlight_char(&self, line: &str, pos: usize, _: CmdKind) -> bool {
         self.screen.line_changed(line, pos);

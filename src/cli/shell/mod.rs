@@ -144,16 +144,16 @@ impl Shell {
     /// Reads and runs commands from a terminal, with editing, history and completion.
     fn edit_lines(&mut self) -> Result<(), ReadlineError> {
         let config = Config::builder().completion_type(CompletionType::List).auto_add_history(false);
-        // With bracketed paste, the editor would return several pasted lines as one command.
+        // Turn off bracketed paste. With it, the editor would return several pasted lines as one command.
         let config = config.bracketed_paste(false).max_history_size(HISTORY_LINES_MAX)?.build();
         let mut editor: Editor<Completer, FileHistory> = Editor::with_config(config)?;
         editor.set_helper(Some(Completer::new(Arc::clone(&self.client), Arc::clone(&self.screen))));
-        // Ctrl-D arrives as Ctrl-@ if it is sent while the terminal is not in raw mode, that is, between two lines of a
-        // script.
+        // Treat Ctrl-@ as the end of input. Between two input lines the terminal is not in raw mode, and a Ctrl-D that
+        // a script sends at that moment arrives as Ctrl-@.
         editor.bind_sequence(KeyEvent::new('@', Modifiers::CTRL), Cmd::EndOfFile);
         let history_file = history_file();
         if let Some(file) = &history_file {
-            // The file does not exist on the first run.
+            // Ignore errors, because the history file does not exist on the first run.
             let _ = editor.load_history(file);
         }
         while !self.is_over {

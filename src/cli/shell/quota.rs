@@ -136,7 +136,7 @@ pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     Ok(Answer::default())
 }
 
-/// The one limit that the options name.
+/// Returns the kind of limit that the options select, if any. Fails if they select more than one.
 fn one_kind(parsed: &Parsed) -> Result<Option<(&'static str, &'static str, bool)>, Failure> {
     let mut given = KINDS.iter().filter(|(letter, ..)| parsed.has(letter));
     let first = given.next();
@@ -209,7 +209,8 @@ fn warn_if_exceeded(context: &Context<'_>, limits: &Track, stats_at: &str) -> Re
     Ok(())
 }
 
-/// The server supports only one quota on each path from the root to a leaf.
+/// Fails if a descendant of `path` has a quota. The server supports only one quota on each path from the root to a
+/// leaf.
 fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failure> {
     let own = limits_path(path);
     let checked = depth_first(client, &quota_path(path), false, &mut |at| match at.strip_suffix(LIMITS) {

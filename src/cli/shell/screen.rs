@@ -14,7 +14,7 @@ use serde_json::json;
 use super::print;
 use crate::client::Event;
 
-/// The line being typed. An event overwrites it, and the line is redrawn below the event.
+/// The line that the user is typing. A watch event is printed over this line, and the line is then redrawn below it.
 ///
 /// rustyline's `ExternalPrinter` cannot be used: it makes the editor wait for another key even when keys are already
 /// buffered, so pasting hangs.
@@ -100,7 +100,8 @@ impl Screen {
         }
     }
 
-    /// Prints an event, unless events are disabled. Connection state changes are notices.
+    /// Prints a watch event, unless events are disabled. A change of the connection state is printed as a notice
+    /// instead.
     pub(super) fn show_event(&self, event: &Event) {
         if !self.shows_events() {
             return;

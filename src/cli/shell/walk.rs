@@ -16,8 +16,8 @@ pub(super) fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, 
     Ok(tree)
 }
 
-/// Visits `root` and its descendants: a znode, all its children in order, then the subtree of each child. Skips znodes
-/// that are deleted meanwhile.
+/// Visits `root` and its descendants. After a znode it visits all of that znode's children in order, and only then
+/// descends into each child. Skips znodes that are deleted during the traversal.
 pub(super) fn depth_first(
     client: &Client,
     root: &str,
@@ -47,7 +47,7 @@ pub(super) fn join(parent: &str, child: &str) -> String {
     if parent == "/" { format!("/{child}") } else { format!("{parent}/{child}") }
 }
 
-/// With `watch`, the client's listener prints the next change.
+/// Lists the children of a znode. With `watch`, also sets a watch, whose event the client's listener prints.
 pub(super) fn list_children(client: &Client, path: &str, watch: bool) -> Result<(Vec<String>, Stat), Error> {
     if watch {
         client.children_and_watch(path).map(|(children, stat, _)| (children, stat))

@@ -1,4 +1,4 @@
-//! Asks servers for their health, on a client port or an admin port, of this server or of Apache ZooKeeper.
+//! Asks servers for their health. It works with client ports and admin ports, and also with Apache ZooKeeper.
 
 use std::io::{self, ErrorKind};
 use std::sync::mpsc;
@@ -15,7 +15,7 @@ use crate::tls::Connector;
 
 const TIMED_OUT: &str = "no response in time";
 
-/// Part of Apache's response while it has no role.
+/// Apache's server includes this text in its response while it has no role, for example during an election.
 const NOT_SERVING: &str = "not currently serving requests";
 
 /// The kind of port that responded.
@@ -29,7 +29,7 @@ pub(super) enum Port {
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) address: HostPort,
-    /// The error says why there is no report.
+    /// The kind of port and the server's health, or the reason why the address gave no report.
     pub(super) report: Result<(Port, Health), String>,
 }
 
@@ -68,15 +68,15 @@ struct Server {
 
 impl Server {
     fn ask(&self) -> Result<(Port, Health), String> {
-        // Try `srvr` first: every client port allows it, and the newline makes an HTTP server reject it at once. Trying
-        // HTTP first would add a warning to Apache's log on every call.
+        // The kind of port is unknown, so try `srvr` first. Every client port allows it, and an HTTP server rejects it
+        // at once because of the newline. Trying HTTP first would add a warning to Apache's log on every call.
         let response = self.send("srvr\r\n")?;
         if response.starts_with("HTTP/") {
             return Ok((Port::Admin, self.ask_admin_port()?));
         }
         let mut health = parse_srvr(&response).ok_or_else(|| self.unexpected(&response))?;
         if health.role.is_some_and(|role| role != Role::Standalone) {
-            // These commands fail unless the whitelist allows them.
+            // Ignore failures of `conf` and `mntr`: the server's whitelist may not allow these commands.
             add_conf(&mut health, &self.send("conf").unwrap_or_default());
         }
         if health.role == Some(Role::Leader) {
@@ -148,7 +148,7 @@ fn parse_srvr(text: &str) -> Option<Health> {
     }
     Some(Health {
         zxid: field(text, "Zxid: ").and_then(parse_zxid),
-        // The count includes the connection that asks.
+        // Subtract this tool's own connection, which the server includes in the count.
         connections: field(text, "Connections: ").and_then(|count| count.parse::<u64>().ok()?.checked_sub(1)),
         ..of_mode(field(text, "Mode: ")?)?
     })
@@ -172,7 +172,8 @@ fn parse_server_stats(object: &Value) -> Option<Health> {
     })
 }
 
-/// Adds the leader to its followers. With the Prometheus provider, Apache prints their number as a float.
+/// Returns the number of synced voters: the leader's synced followers plus the leader itself. `followers` is a float,
+/// because Apache's server prints it that way when it uses the Prometheus provider.
 fn synced_voters(followers: Option<f64>) -> Option<u64> {
     followers.map(|followers| (followers as u64).saturating_add(1))
 }

@@ -38,7 +38,7 @@ impl Verdict {
         let leader = working().find(|health| health.role == Some(Role::Leader));
         // Prefer the leader's number of voters, because a server outside the quorum may have an old configuration.
         let voters = leader.into_iter().chain(working()).chain(all()).find_map(|health| health.voters);
-        // A member works only while its leader has a quorum, so one working member proves that there is one.
+        // A member works only while its leader has a quorum, so a single working member proves that a quorum exists.
         if working().next().is_none() {
             return Self { level: Level::Unavailable, reason: outage(answers, voters), voters };
         }
@@ -97,7 +97,7 @@ fn conflict(answers: &[Answer]) -> Option<String> {
     let count = |port: Option<Port>, role: Role| {
         working().filter(|(own, health)| port.is_none_or(|port| port == *own) && health.role == Some(role)).count()
     };
-    // The list may name both ports of one server.
+    // Count client ports and admin ports separately, because the user may have listed both ports of one server.
     let is_repeated = |role| [Port::Client, Port::Admin].into_iter().any(|port| count(Some(port), role) > 1);
     let standalone = count(None, Role::Standalone);
     if is_repeated(Role::Standalone) || (1..working().count()).contains(&standalone) {

@@ -10,7 +10,7 @@ use crate::ids::Zxid;
 use crate::rt::exchange::exchange;
 use crate::storage::apache::export::Target;
 
-/// Appends a number to `name` if it already exists.
+/// Returns an unused path in `parent`: `name`, or `name` with a number appended if `name` already exists.
 pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
     let numbered = (2..).map(|number| parent.join(format!("{name}.{number}")));
     let mut names = std::iter::once(parent.join(name)).chain(numbered);
@@ -60,7 +60,7 @@ pub(super) struct NewFolders {
 
 impl NewFolders {
     pub(super) fn make(data_dir: &Path, data_log_dir: &Path) -> io::Result<Self> {
-        // One of the two paths may be a symbolic link to the other.
+        // Resolve symbolic links, so that two paths to the same folder count as one.
         let mut folders = vec![data_dir.canonicalize()?, data_log_dir.canonicalize()?];
         folders.dedup();
         for folder in &mut folders {
@@ -156,7 +156,7 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // The old data must never be named `version-2.new`: the next export deletes that folder.
+            // Rename before the exchange, or the old data would land in `version-2.new`, which the next export deletes.
             let kept = free_name(place.parent().expect("it is in one"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

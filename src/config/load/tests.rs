@@ -345,7 +345,7 @@ fn one_server_line_is_one_server() {
     let error = both("clientPort=2346").unwrap_err();
     assert_eq!(error.kind, ErrorKind::Conflict);
     assert!(error.to_string().contains("*:2345 differs from *:2346"), "{error}");
-    // Without `myid`, the line belongs to no server.
+    // Without `myid`, the server cannot tell that this line is its own, so it has no client port.
     assert!(Zoo::new("dataDir=DIR\nserver.1=localhost:2888:3888;2345").load().is_err());
 }
 
@@ -493,7 +493,7 @@ fn the_newest_members_are_used_from_any_file() {
         let config = zoo.load().unwrap();
         (notices(&config), config.client.listen.unwrap().port, config.quorum.unwrap())
     };
-    // These files are in `dataDir` because zoo.cfg was not writable, so the client port in zoo.cfg is outdated too.
+    // These files are in `dataDir` because zoo.cfg was not writable. Their client port overrides the one in zoo.cfg.
     let saved =
         [dynamic("5", "server.2=b:1:2;1.1.1.1:2999"), dynamic("1a", "server.1=a:1:2\nserver.2=b:1:2;127.0.0.1:2999")];
     let (notices, port, quorum) = load("", &saved);

@@ -72,7 +72,8 @@ pub(super) enum StoreError {
 pub(super) enum Purpose {
     /// Private keys, with their certificates.
     Keys,
-    /// Certificates that are trusted. Private keys are not decrypted: their password need not be the store's.
+    /// Certificates that are trusted. Private keys are not decrypted, because their password may differ from the
+    /// store's password.
     Trust,
 }
 

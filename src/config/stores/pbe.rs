@@ -10,7 +10,8 @@ use sha2::{Sha224, Sha256, Sha384, Sha512};
 use super::StoreError;
 use crate::tls::der::{Der, DerError, oid_text, tag};
 
-/// More iterations would delay startup too much. The limit is a hundred times the count that keytool uses.
+/// The maximum iteration count for deriving a key from a password. More iterations would delay startup too much. The
+/// limit is a hundred times the count that keytool uses.
 const ROUNDS_MAX: u32 = 10_000_000;
 
 const PBES2: &str = "1.2.840.113549.1.5.13";
@@ -107,7 +108,8 @@ impl Cipher {
         }
     }
 
-    /// A wrong password nearly always causes invalid padding, but the caller must still validate the result.
+    /// Decrypts `data`. A wrong password nearly always causes invalid padding and thus an error. The padding can be
+    /// valid by chance, so the caller must still validate the result.
     fn decrypt(self, key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
         fn cbc<C: KeyIvInit + BlockDecryptMut>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
             let cipher = C::new_from_slices(key, iv).map_err(|_| StoreError::Malformed("wrong IV length"))?;
@@ -177,7 +179,7 @@ pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Res
     let rounds = if mac.is_empty() { 1 } else { rounds(&mut mac)? };
     let mut passwords = vec![bmp(password)];
     if password.is_empty() {
-        // Some tools encode an empty password without the terminator.
+        // Some tools encode an empty password without the terminating zero, so try that form too.
         passwords.push(Vec::new());
     }
     for password in passwords {
@@ -209,7 +211,7 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, S
     let algorithm = parts.sequence()?;
     let data = parts.expect(tag::OCTET_STRING)?.body;
     let key = decrypt(algorithm, password, data)?;
-    // A wrong password may produce valid padding by chance.
+    // Check that the result looks like a key, because a wrong password may produce valid padding by chance.
     let is_one = Der(&key).sequence().and_then(|mut key| key.small());
     is_one.map(|_| key).map_err(|DerError(_)| StoreError::Password)
 }

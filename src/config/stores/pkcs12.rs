@@ -16,7 +16,7 @@ const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
 /// Oracle's attribute that lists the purposes for which a certificate is trusted.
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
 
-/// The bags of a file, by type.
+/// The entries of a PKCS#12 file ("bags" in RFC 7292), grouped by type.
 #[derive(Default)]
 struct Bags {
     keys: Vec<KeyBag>,

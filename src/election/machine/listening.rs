@@ -6,11 +6,11 @@
 //! it first sends a vote that no server counts ([`LOST`]), and their answers decide:
 //!
 //! - A quorum has answered, and no answer shows ensemble data: the ensemble is new. The server votes normally, but
-//!   first gives the remaining voters time to answer ([`PATIENCE_WAITS`]). A formerly standalone server with all the
-//!   data may start late.
+//!   first gives the remaining voters time to answer ([`PATIENCE_WAITS`]). One of them may be a formerly standalone
+//!   server that has all the data and starts late.
 //! - Every voter has answered: the server votes for the best reported candidate, and never for a worse one. If its lost
 //!   writes still exist, one of the others has them.
-//! - A leader exists: the server follows it. Its history is proven once it has received the leader's.
+//! - A leader exists: the server follows it. Its history counts as complete once it has synchronized with that leader.
 //!
 //! A non-voter does not listen, because it cannot affect an election. It starts listening if it becomes a voter during
 //! an election, by receiving a newer configuration from another server.
@@ -38,7 +38,8 @@ pub(super) struct Listening {
     has_heard_history: bool,
     /// The last vote of each connected voter.
     heard: BTreeMap<ServerId, Vote>,
-    /// The time at which this server votes, if a quorum has answered and reported no data.
+    /// When this server stops waiting for the remaining voters and votes. Set once a quorum has answered and reported
+    /// no data.
     pub(super) vote_at: Option<Instant>,
 }
 
@@ -81,18 +82,19 @@ impl Election {
         self.pledge = None;
     }
 
-    /// Called after a configuration change. Returns whether a server that cannot prove its history has gained or lost its vote.
+    /// Called after a configuration change. Returns true if this server cannot prove that its history is complete, and
+    /// the change made it a voter or a non-voter. The election must then begin again.
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
-            // The ensemble has data: only a leader can have changed its configuration.
+            // Pass `true`: a changed configuration shows that the ensemble has had a leader, so it is not new.
             self.begin_to_listen(true);
         }
         has_changed
     }
 
-    /// Whether this server is listening and has learned of a history that it lacks. It must remember this even if the
-    /// other servers fail.
+    /// Whether this server is listening and has learned that another server has a history that this one lacks. This
+    /// stays true even if that server fails afterwards.
     pub fn has_heard_history(&self) -> bool {
         self.listening.as_ref().is_some_and(|listening| listening.has_heard_history)
     }
@@ -130,7 +132,7 @@ impl Election {
         }
     }
 
-    /// Votes if the answers allow it.
+    /// Stops listening and starts to vote, if the answers so far meet a condition in the module documentation.
     pub(super) fn may_vote(&mut self, now: Instant) {
         let Some(Listening { knows_of_data, has_heard_history, heard, vote_at }) = &self.listening else { return };
         let my_id = self.options.my_id;
@@ -150,11 +152,11 @@ impl Election {
             self.listening.as_mut().expect("it listens").vote_at = due;
             return;
         }
-        // A standalone server's data is better than none.
+        // Data from a standalone server also counts here, so that its owner wins against empty servers.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;
-        // This server's own history may be the best that is left.
+        // Commit to the best reported candidate only if it beats this server's own history.
         let own = self.initial().rank();
         self.pledge = best.filter(|best| best.rank() > own);
         self.begin_round(now);

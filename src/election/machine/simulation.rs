@@ -17,7 +17,8 @@ use crate::election::ElectionAction;
 const MS: u64 = 1000;
 /// The faults end here.
 const FAULTS_MS: u64 = 20_000;
-/// The ensemble must have converged by this time. The longest pause between two notifications is a minute.
+/// The ensemble must have converged by this time. It is generous because a server may wait up to a minute before it
+/// resends its vote.
 const END_MS: u64 = 150_000;
 const PATIENCE_MS: u64 = 1_500;
 /// More steps than any run takes. This detects a machine whose timer does not advance.
@@ -25,7 +26,7 @@ const STEPS_MAX: u64 = 1_000_000;
 /// How often a server checks that its leader still leads.
 const STEP_MS: u64 = 20;
 
-/// xorshift64*.
+/// A seeded random number generator (xorshift64*).
 struct Dice(u64);
 
 impl Dice {
@@ -51,8 +52,9 @@ struct Server {
     /// The current election outcome and its time, and whether the leader is established.
     outcome: Option<(Outcome, u64)>,
     established: bool,
-    /// `term` counts how often the server was elected or found a leader. `joined` is its leader's `term` when it
-    /// joined. A re-elected leader has lost its connections.
+    /// `term` counts the elections that this server has finished. `joined` is the value of its leader's `term` when
+    /// this server joined. If the leader's `term` has changed since, the leader was elected again and has lost its
+    /// connections.
     term: u64,
     joined: u64,
     back_at: u64,

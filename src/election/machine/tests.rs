@@ -159,7 +159,7 @@ fn all_are_told_the_outcome() {
 #[test]
 fn with_every_reachable_voter_heard_there_is_no_wait() {
     let early = || started(Options::new(ServerId(2), plain(3, 0)));
-    // Server 3 was not reported as unreachable.
+    // The election waits for server 3's vote until server 3 is reported as unreachable.
     let mut election = early();
     election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
     assert_eq!(outcome(&mut election), None);
@@ -180,7 +180,7 @@ fn with_every_reachable_voter_heard_there_is_no_wait() {
     election.connected(at(11), ServerId(3));
     assert_eq!(outcome(&mut election), None, "3 was away for a moment only");
 
-    // Votes of several rounds arrive at once, and all of them are processed first.
+    // Votes of several rounds arrive at once. The server handles all of them before it decides.
     let mut election = early();
     election.disconnected(at(0), ServerId(3));
     election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
@@ -200,7 +200,7 @@ fn a_larger_round_is_joined_and_the_own_vote_weighed_again() {
     let mut election = started(options(2, plain(5, 0)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     sent(&mut election);
-    // In round 7, the proposal from round 1 (server 3) is dropped. Server 1's vote is worse than our own.
+    // Round 7 discards the earlier candidate, server 3. This server beats server 1, so it votes for itself.
     election.handle(at(2), ServerId(1), &says(Looking, 1, 5, 7));
     assert_eq!(election.round(), 7);
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 2, 7)));
@@ -320,7 +320,7 @@ fn a_server_that_lost_its_data_believes_nobody_and_is_not_believed_2325() {
 fn a_candidate_or_sender_that_may_not_vote_does_not_count() {
     let mut election = looking(2);
     sent(&mut election);
-    // 4 is an observer and 9 is unknown. Both receive the vote.
+    // Server 4 is an observer and server 9 is unknown. This server answers both with its vote.
     for from in [4, 9] {
         let observer = Notification { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), ..says(Looking, 0, 0, 50) };
         election.handle(at(1), ServerId(from), &observer);
@@ -511,8 +511,8 @@ fn a_vote_is_told_again_less_and_less_often() {
     assert_eq!(election.timer(), Some(at(now + 200)));
 }
 
-/// With the normal backoff, an observer that started looking long before a leader existed would wait a minute to ask
-/// again. A mixed-ensemble test found this.
+/// A server that hears of a leader asks again soon. With the normal backoff, an observer that started looking long
+/// before a leader existed would wait a minute to ask again. A mixed-ensemble test found this.
 #[test]
 fn who_hears_of_a_leader_asks_again_soon() {
     let mut election = looking(1);
@@ -693,7 +693,7 @@ fn who_is_designated_is_followed_without_an_election_and_may_fail() {
         election.handle(at(0), ServerId(other), &says(Looking, other, 5, 1));
         assert_eq!(sent(&mut election), [(other, role, leader, 1)]);
         assert_eq!(election.vote().peer_epoch, 2);
-        // If the role fails, a normal election begins.
+        // If the designated leader cannot be established, a normal election begins.
         election.start(at(0), Zxid::new(Epoch(1), 9), Epoch(1));
         assert_eq!((election.state(), election.round()), (Looking, 2));
     }
@@ -840,7 +840,8 @@ fn an_empty_server_votes_when_a_quorum_knows_of_no_data() {
     }
 }
 
-/// With the third server away, the first leader of a new ensemble gives up and votes again.
+/// The first leader of a new ensemble steps down before any write, while the third server is down. Its epoch is not
+/// evidence of lost data, so the listening server may vote.
 #[test]
 fn a_leader_that_came_to_nothing_is_no_history() {
     let mut election = Election::new(options(1, plain(3, 0)));
@@ -906,7 +907,7 @@ fn a_server_that_knows_of_data_waits_for_all() {
     let mut election = empty(1, 3, true);
     election.handle(at(1), ServerId(2), &says_empty(2, true));
     assert_eq!(candidate(&election), (1, LOST));
-    // A vote for this server is from before it lost its disk.
+    // A vote for this server is ignored, because it dates from before this server lost its disk.
     election.handle(at(2), ServerId(3), &says(Looking, 1, 9, 1));
     assert_eq!(candidate(&election), (1, LOST));
     election.handle(at(3), ServerId(3), &says_empty(3, true));
@@ -956,7 +957,8 @@ fn an_observer_without_data_counts_the_votes_of_others() {
     assert_eq!(outcome(&mut election), Some((2, Observing)));
 }
 
-/// The server may have crashed after receiving the leader's state, before clearing its doubt mark.
+/// A server can have the best history although it is marked as possibly incomplete. This happens if it crashed after
+/// receiving the leader's state, but before clearing the mark.
 #[test]
 fn a_server_in_doubt_votes_for_itself_if_it_has_the_best_history() {
     let mut election = Election::new(options(1, plain(3, 0)));

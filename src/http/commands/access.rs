@@ -15,12 +15,13 @@ use crate::server::Observation;
 use crate::server::audit::AdminRecorder;
 use crate::wire::acl::Id;
 
-/// Whether a browser sends this request for a page of another site. Other clients send none of these headers.
+/// Whether a browser sends this request on behalf of a page from another site. The check uses `Sec-Fetch-Site`,
+/// `Origin` and `Referer`. Clients other than browsers send none of these headers, so they always pass.
 pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
     }
-    // Browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses.
+    // Fall back to other headers: browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses.
     let Some(page) = headers.get(ORIGIN).or_else(|| headers.get(REFERER)) else { return false };
     let host = page.as_bytes().split(|&byte| byte == b'/').nth(2);
     host.is_none() || host != headers.get(HOST).map(|own| own.as_bytes())
@@ -29,7 +30,8 @@ pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
 /// Checks that the client may read or replace the whole tree, regardless of the ACLs in it. Returns the recorder
 /// for the command's audit lines.
 ///
-/// Apache also accepts the permissions of `world:anyone`. With the default ACL of `/`, any password passes there.
+/// Unlike Apache, this check ignores permissions granted to `world:anyone`. The default ACL of `/` grants all of them,
+/// so Apache accepts any password until that ACL is changed.
 pub(super) async fn authorize(
     context: &Context,
     peer: &Peer,
@@ -49,7 +51,7 @@ pub(super) async fn authorize(
         let root = tree.znode("/").map(|root| tree.acl(root.acl_id()));
         let is_allowed = match access {
             Access::RootAcl => root.is_some_and(|root| acl::grants_all_by_name(root, &identities, &options)),
-            // The handler of a disabled command tells the super user that it is disabled.
+            // The super user passes even if the command is disabled. The command's handler then reports that.
             Access::SuperUser | Access::Nobody => identities.iter().any(|id| id.scheme == "super"),
         };
         if is_allowed { Ok(()) } else { Err(Refusal::NotAuthorized) }
@@ -64,7 +66,9 @@ pub(super) async fn authorize(
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.
 ///
-/// `ip` and `x509` need no secret, so they must not serve the users of a proxy, or a page that uses DNS rebinding.
+/// The schemes `ip` and `x509` identify the connection and need no secret. Both are rejected for a request from a
+/// proxy, because all users of the proxy would get its identity. `ip` is also rejected if the `Host` header is unknown,
+/// because the request may then come from a page that uses DNS rebinding.
 fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
     let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoCredentials)?;
     let words: Vec<_> = header.as_bytes().split(|&byte| byte == b' ').collect();

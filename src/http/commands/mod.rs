@@ -29,7 +29,7 @@ use super::context::Context;
 use super::exchange::{Body, Peer, Request, Response, WithHeader, empty, method_not_allowed};
 use crate::admin::command::{self, Command};
 
-/// Jetty's list. It names TRACE although that method is forbidden.
+/// The allowed HTTP methods, as Apache's Jetty server lists them. The list names TRACE although TRACE is forbidden.
 const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";
 
 /// The command name in `path`, which is empty for the index. Returns `None` if the path is not below `base`.
@@ -61,7 +61,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, req
 async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
     if matches!(command, Command::Snapshot | Command::Restore) {
         let has_credentials = request.headers().contains_key(AUTHORIZATION);
-        // With Apache's status 200, a backup script would save the error message as its snapshot.
+        // Apache sends "not serving" with status 200. Avoid that, or a backup script would save it as a snapshot.
         let adjust = |refusal| match refusal {
             Refusal::NotServing if has_credentials => Refusal::CannotTransfer,
             refusal => refusal,

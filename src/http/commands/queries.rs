@@ -73,13 +73,14 @@ fn body(context: &Context, command: Command, observation: Observation) -> String
         Command::Watches => report::watches(status),
         Command::WatchesByPath => report::watches_by_path(status),
         Command::ZabState => report::zab_state(status, options.client_address.as_ref()),
-        // Collecting the status has already performed the resets.
+        // These commands have no output fields. The two resets already happened while the status was collected.
         Command::Ruok | Command::ConnectionStatReset | Command::StatReset => Fields::new(),
         Command::Restore | Command::SetTraceMask | Command::Snapshot => panic!("{command:?} has its own handler"),
     })
 }
 
-/// `srvr` and `stat` do not report these sizes, so their status lacks them.
+/// Adds the sizes of the data and log directories. The status that is collected for `srvr` or `stat` lacks them,
+/// because those four-letter commands do not print them.
 fn measure_folders(status: &mut Status) {
     status.data_dir_bytes = process::folder_bytes(status.about.conf.data_dir.as_ref());
     status.log_dir_bytes = process::folder_bytes(status.about.conf.data_log_dir.as_ref());

@@ -15,7 +15,7 @@ use crate::time::Instant;
 #[derive(Default)]
 pub(super) struct RateLimit(Mutex<Option<(Instant, Arc<()>)>>);
 
-/// No other run starts while this exists.
+/// Permission for one run of the command. No other run starts until the permit is dropped.
 pub(super) struct Permit {
     _running: Arc<()>,
 }

@@ -21,15 +21,16 @@ pub(super) enum Refusal {
     TooLarge,
     NoCredentials,
     NotAuthenticated,
-    /// The address or certificate is that of a proxy.
+    /// The request came through a proxy, so its address or certificate does not identify the user.
     Proxied,
-    /// The address may be that of a browser that an attacker controls by DNS rebinding.
+    /// The `Host` header is not a name of this server. The request may come from a browser that an attacker controls by
+    /// DNS rebinding, so its address is not trusted.
     UnknownHost,
     NotAuthorized,
 }
 
 impl Refusal {
-    /// `name` is the name or alias in the request.
+    /// The HTTP response for this refusal. `name` is the command's name or alias, as given in the request.
     pub(super) fn response(self, name: &str) -> Response {
         let (status, error) = match self {
             Self::NotServing => (StatusCode::OK, NOT_SERVING),

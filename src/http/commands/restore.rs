@@ -24,7 +24,8 @@ use crate::server::audit::AdminRecorder;
 
 const COMMAND: Command = Command::Restore;
 
-/// Pieces of the body that may wait for the worker. Each is at most one read buffer long.
+/// Maximum number of request body chunks that are queued for the worker thread. Each chunk is at most as long as one
+/// read buffer.
 const PIECES_MAX: usize = 16;
 
 pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, audit: AdminRecorder) -> reply::Result {

@@ -29,7 +29,7 @@ use crate::server::backup::Backup;
 
 const COMMAND: Command = Command::Snapshot;
 
-/// Slices of about 256 KiB that may wait for the client.
+/// Maximum number of snapshot slices that are queued for the client. Each slice has about 256 KiB.
 const SLICES_MAX: usize = 4;
 
 pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, audit: AdminRecorder) -> reply::Result {
@@ -51,12 +51,12 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
     let prepare = move || -> io::Result<_> {
         let prepared = if is_streaming {
-            // The size is in a header, so the tree is encoded twice.
+            // The response header needs the size, so encode the tree once to measure it, and again to send it.
             backup.size().map(|size| (size, Some((backup, permit))))
         } else {
             backup.save(&folder).map(|size| (size, None))
         };
-        // The worker records this, because it continues if the client disconnects.
+        // Write the audit record on the worker thread, which keeps running even if the client disconnects.
         audit.finished(prepared.is_ok());
         prepared
     };

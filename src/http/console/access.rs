@@ -1,8 +1,8 @@
 //! Decides whether a browser may use the tree, and with which identities.
 //!
-//! The console must not be a way around the client ports. A browser gets access only if a ZooKeeper client at its
-//! address could connect to one of them, with the same TLS and the same certificate. It then has that client's
-//! identities, and `enforce.auth` applies.
+//! The console must not bypass the rules of the client ports. A browser gets access only if a ZooKeeper client could
+//! connect to a client port from the same address, with the same use of TLS and the same certificate. The browser then
+//! gets the identities that this client would have, and `enforce.auth` applies.
 
 use std::net::IpAddr;
 
@@ -105,7 +105,7 @@ fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> R
     if !options.policy.may_browse {
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
-    // Without a sample, the server's names are unknown. The user must see that reason, not `UNKNOWN_HOST`.
+    // The host check needs the server's names from a status sample. If none exists, report why, not `UNKNOWN_HOST`.
     lock(&context.console.history).latest()?;
     origin::check(context, request.headers())?;
     admit(options, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))

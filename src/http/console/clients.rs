@@ -21,14 +21,14 @@ use crate::server::{Findings, Survey};
 use crate::tree::View;
 use crate::watch::WatchCounts;
 
-/// How long the shards may take for a survey.
+/// How long the shards may take for a survey, which is a query for their sessions, connections or watches.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause after a survey is this multiple of the survey's duration, but at most [`PAUSE_MAX`].
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A command that gathers nothing, and so only returns the tree.
+/// A four-letter command that needs no status from the shards. Gathering it is a cheap way to get the current tree.
 pub(super) const TREE_ONLY: Word = Word::Gtmk;
 
 /// A session with its connection. Either one may be missing.

@@ -75,7 +75,7 @@ fn outcome_unknown() -> Failure {
 fn encode(form: &Form) -> Result<(OpCode, Vec<u8>), Failure> {
     let path = form.get("path")?.into();
     let data = || URL_SAFE_NO_PAD.decode(form.get("data")?).map_err(|_| Failure::invalid("The data is not Base64."));
-    // The console never overwrites blindly, so -1 is not a valid version.
+    // Reject version -1 ("any"), so that the console never overwrites a change that the user has not seen.
     let version = || {
         let version = form.get("version")?.parse().ok().filter(|version| *version != -1);
         version.ok_or_else(|| Failure::invalid("The version is not valid."))
@@ -144,7 +144,7 @@ async fn perform(mut stream: UnixStream, op: OpCode, body: &[u8]) -> Result<Vec<
         out.extend_from_slice(body);
     };
     let response = exchange(&mut stream, request).await.map_err(|_| outcome_unknown())?;
-    // If this fails, the session expires.
+    // Ignore a failure to close the session, because the session then expires by itself.
     let _ = exchange(&mut stream, |out| RequestHeader { xid: Xid(2), op: OpCode::CLOSE_SESSION }.encode(out)).await;
     let mut reader = Reader::new(&response);
     match ReplyHeader::decode(&mut reader).map_err(|_| outcome_unknown())?.err {

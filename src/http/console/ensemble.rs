@@ -1,7 +1,8 @@
 //! Combines all evidence into the state of each member.
 //!
-//! In order of trust, the evidence is the member's own report, the leader's list of learners, this server's election
-//! connections, and a failed connection to one of its ports. Without evidence a member is unknown, not down.
+//! There are four sources of evidence. From most to least trusted, they are the member's own report, the leader's list
+//! of learners, this server's election connections, and a failed connection to one of the member's ports. A member
+//! without any evidence is shown as unknown, not as down.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub(super) struct MemberState {
     pub(super) is_voter: bool,
     /// Whether its process is known to run.
     pub(super) is_running: bool,
-    /// Its own report, or only its role.
+    /// The member's own report. If it sent none, only the role is filled in.
     pub(super) report: Report,
     /// A lower bound on its lag behind the leader, in transactions.
     pub(super) lag: Option<u64>,
@@ -48,7 +49,7 @@ pub(super) struct MemberState {
 impl MemberState {
     pub(super) fn to_json(&self) -> Value {
         json!({
-            // An id can exceed the integers of JavaScript.
+            // Send the id as a string, because it can be too large for a JavaScript number.
             "id": self.id.to_string(),
             "host": self.host,
             "isSelf": self.is_self,
@@ -130,7 +131,7 @@ impl Evidence<'_> {
             state.report.role = Role::Syncing;
         }
         if matches!(state.report.role, Role::Follower | Role::Observer) {
-            // The member's zxid was read after `committed`, so the time between the readings never adds to the lag.
+            // `committed` was read before the member's zxid, so writes between the two reads cannot inflate the lag.
             let zxid = state.report.zxid.filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO);
             let behind = zxid.map(|zxid| u64::try_from(committed.0.saturating_sub(zxid.0)).unwrap_or(0));
             state.lag = state.lag.or(behind);

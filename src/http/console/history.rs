@@ -1,4 +1,4 @@
-//! The last hour of this server, in bounded memory.
+//! This server's metrics and events of the last hour, kept in bounded memory.
 //!
 //! The server's histograms are cumulative. A point holds the difference between two samples, so its percentiles
 //! describe only that interval. Points are stored as JSON, because the page is their only reader.
@@ -27,7 +27,7 @@ pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) wall: WallTime,
     pub(super) reading: Reading,
-    /// The fuller one of the log's and the snapshots' file systems.
+    /// The space on the file system of the log or of the snapshots, whichever has less free space.
     pub(super) disk: Option<Space>,
 }
 
@@ -168,7 +168,8 @@ fn role_text(reading: &Reading) -> String {
     }
 }
 
-/// The increase of a counter that `srst` may have reset.
+/// The increase of a counter between two samples. If the counter has decreased, `srst` has reset it, and the increase
+/// is counted from zero.
 fn increase(now: u64, before: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
@@ -199,7 +200,8 @@ fn object<'a>(series: impl Iterator<Item = (&'a str, Option<[u64; 5]>)>) -> Map<
     series.filter_map(|(name, values)| Some((name.to_owned(), json!(values?)))).collect()
 }
 
-/// The count, p50, p99, p99.9 and maximum of the values after `before`, in microseconds. `None` if there are none.
+/// The count, p50, p99, p99.9 and maximum of the values that were recorded between the histograms `before` and `now`.
+/// Times are in microseconds. Returns `None` if no value was recorded.
 pub(super) fn interval(now: &Histogram, before: Option<&Histogram>) -> Option<[u64; 5]> {
     if before.is_some_and(|before| before.tally() == now.tally()) {
         return None;

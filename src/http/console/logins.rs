@@ -16,8 +16,8 @@ pub(super) const LOGINS_MAX: usize = 256;
 pub(super) const IDLE_MAX: Duration = Duration::from_mins(30);
 const AGE_MAX: Duration = Duration::from_hours(12);
 
-/// An address may make this many attempts at once, and then one per [`ATTEMPT_PERIOD`]. Every attempt counts, because a
-/// wrong `digest` password is not an error.
+/// An address may make this many login attempts at once, and then one per [`ATTEMPT_PERIOD`]. Successful attempts count
+/// too, because the `digest` scheme accepts any password. A wrong password only yields a different identity.
 pub(super) const ATTEMPT_BURST: u32 = 10;
 pub(super) const ATTEMPT_PERIOD: Duration = Duration::from_secs(6);
 
@@ -26,7 +26,7 @@ pub(super) const ATTEMPT_PERIOD: Duration = Duration::from_secs(6);
 const BUCKETS: usize = 64;
 
 struct Login {
-    /// The hash of the token, so that the time of a comparison reveals nothing about it.
+    /// The hash of the token. Comparing hashes keeps a timing attack from revealing the token.
     token: [u8; 32],
     address: IpAddr,
     identities: Vec<Id<'static>>,
@@ -55,7 +55,7 @@ impl Logins {
         let hash = Sha256::new().chain_update(self.salt);
         let hash = match address {
             IpAddr::V4(address) => hash.chain_update(address.octets()),
-            // One IPv6 host usually has a whole /64.
+            // Count a whole /64 as one address, because one IPv6 host can usually use all of it.
             IpAddr::V6(address) => hash.chain_update(&address.octets()[..8]),
         };
         let recovered = &mut self.recovered[usize::from(hash.finalize()[0]) % BUCKETS];

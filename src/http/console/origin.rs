@@ -1,6 +1,7 @@
 //! Rejects requests that another web site makes through the operator's browser.
 //!
-//! The browser's address and certificate are credentials, and the browser presents them for any site.
+//! The browser's IP address and client certificate act as credentials. The browser uses them for every request to this
+//! server, even if a page from another site triggers the request.
 //!
 //! - **Cross-site requests.** A request needs the header `X-Zoo-Console`. A browser sends it to another origin only
 //!   after a CORS preflight, which this server never approves. No cookie is used.

@@ -23,7 +23,8 @@ use crate::replica::message::{EnsembleReport, LearnerReport, Standing};
 use crate::rt::clock;
 use crate::server::Reading;
 
-/// How long a response waits for the probes that it has started. Slower ones count for a later response.
+/// How long a response waits for the probes of other members that it has started. The results of slower probes appear
+/// in a later response.
 const PROBE_WAIT: Duration = Duration::from_millis(300);
 
 /// How long a slow sync marks the disk as slow.
@@ -68,7 +69,7 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
 
 fn server(reading: &Reading) -> Value {
     json!({
-        // The page discards its history when this changes.
+        // A new start time means that the server has restarted, so the page discards its history.
         "startedAt": reading.about.started.as_millis(),
         "isStandalone": reading.ensemble.is_none(),
         "electionMs": reading.ensemble.as_ref().and_then(|(report, _)| report.election_ms),

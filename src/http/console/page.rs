@@ -1,4 +1,4 @@
-//! The page, and the headers that confine it.
+//! The console's HTML page, and the security headers that restrict what it can do.
 //!
 //! The content security policy allows only the page's own script and style, by their hashes. It also requires Trusted
 //! Types but allows no Trusted Types policy. The browser therefore rejects `innerHTML` and similar APIs, so znode data
@@ -18,7 +18,8 @@ use crate::http::exchange::{Response, WithHeader, whole};
 
 const STYLE: &str = include_str!("page/style.css");
 
-/// The files share one module scope, and each uses only those before it.
+/// The page's script. Its files are concatenated into one JavaScript module, and each file uses only definitions from
+/// the files before it.
 const SCRIPT: &str = concat!(
     include_str!("page/dom.js"),
     include_str!("page/format.js"),

@@ -9,10 +9,11 @@ use crate::http::exchange::{Request, parameter};
 /// Rows per page.
 const PAGE_ROWS: usize = 100;
 
-/// Longer filters are cut, because the shards search for them.
+/// Maximum length of a filter; longer ones are truncated. The limit bounds the cost of the search on the shards.
 const FILTER_CHARS_MAX: usize = 256;
 
-/// Longer paths are cut in lists. A path can be as long as a request.
+/// Maximum length of a path in a list; longer ones are truncated. Without this limit, each path could be as long as a
+/// whole client request.
 const PATH_BYTES_MAX: usize = 4096;
 
 /// The parameters `filter` and `offset` of a request.

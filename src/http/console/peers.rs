@@ -20,11 +20,11 @@ use crate::time::Instant;
 /// The shortest time between two probes of one member.
 const PROBE_PERIOD: Duration = Duration::from_millis(1800);
 
-/// An older result is ignored.
+/// The result of a probe is ignored once it is older than this.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// How long to wait before testing an open election port again. The member logs each test as a connection without a
-/// vote.
+/// How long to wait before connecting again to a member's election port that was found open. The wait limits noise in
+/// the member's log, which records each such test as a connection without a vote.
 const KNOCK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The ports of this server. Other members probably use the same ones.
@@ -39,7 +39,8 @@ pub(super) struct OwnPorts {
 pub(super) struct Target {
     pub(super) admin: Option<HostPort>,
     pub(super) client: Option<HostPort>,
-    /// The last resort, if this server has no election connection to the member.
+    /// The member's election port, which is tested only if the other ports give no report. `None` if this server
+    /// already has an election connection to the member.
     pub(super) election: Option<HostPort>,
 }
 
@@ -47,7 +48,7 @@ impl Target {
     pub(super) fn of(member: &Member, all: &Membership, own: OwnPorts, configured: Option<&Endpoint>) -> Self {
         let election = member.addresses.first().map(|address| address.election.clone());
         let host = election.as_ref().filter(|host| !shares_host(member.id, host, all));
-        // On a shared host, the same port would belong to another member.
+        // Guess that the member uses the same ports as this server, unless it shares its host with another member.
         let guess = |port: Option<u16>| Some(HostPort { host: host?.host.clone(), port: port? });
         let listed = member.client.as_ref().zip(election.as_ref()).and_then(|(client, peer)| match client {
             _ if client.is_wildcard() => Some(HostPort { host: peer.host.clone(), port: client.port }),
@@ -150,7 +151,7 @@ async fn examine(id: ServerId, target: Target, previous: Finding) -> Finding {
         if is_other { Err(Miss::Unintelligible) } else { Ok(Finding::Answered(Box::new(report), endpoint)) }
     };
     let (admin, client) = (target.admin.map(Endpoint::Admin), target.client.clone().map(Endpoint::Client));
-    // The admin port tells more, so `srvr` is not needed while it answers.
+    // The admin port gives more detail than `srvr`. If it answered last time, use `srvr` only as a fallback.
     let (by_admin, by_client) = match previous {
         Finding::Answered(_, Endpoint::Admin(_)) => match ask(admin).await {
             Ok(finding) => return finding,

@@ -70,8 +70,9 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
-/// Each lookup runs on its own thread. If it used one of the runtime's few workers, a dead name server would block the
-/// health checks. There is no timeout, so each member has at most one lookup thread at a time.
+/// Resolves a host name on a new thread. If the lookup used one of the runtime's few workers, a dead name server would
+/// block the health checks. The lookup has no timeout on purpose: the member's next probe cannot start until it ends,
+/// so lookup threads cannot pile up.
 async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);

@@ -78,7 +78,8 @@ pub(super) fn ok(value: &Value) -> Response {
     whole(StatusCode::OK, JSON, value.to_string())
 }
 
-/// Reads a request body of at most `bytes_max` bytes that holds one form. Unlike JSON, a form cannot expand in memory.
+/// Reads a URL-encoded form of at most `bytes_max` bytes from the request body. The API uses forms because parsed JSON
+/// can take far more memory than its text.
 pub(super) async fn read_form(request: Request, bytes_max: usize) -> Result<Form, Failure> {
     let problem = "The request is too large or incomplete.";
     let body = read_body(request.into_body(), bytes_max).await;

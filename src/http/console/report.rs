@@ -7,12 +7,13 @@ use serde_json::{Value, json};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::MEMBERS_MAX;
 
-/// Longer texts are cut.
+/// Maximum length of a text in a member's report; longer ones are truncated.
 const TEXT_CHARS_MAX: usize = 80;
 
 const WARNINGS_MAX: usize = 4;
 
-/// A disk is nearly full with less free space than this fraction (1/n), and less than [`DISK_FREE_ENOUGH`].
+/// A disk counts as nearly full if its free space is below both this fraction (1/n) of its size and
+/// [`DISK_FREE_ENOUGH`].
 const DISK_FREE_PART: u64 = 10;
 const DISK_FREE_ENOUGH: u64 = 10 << 30;
 
@@ -31,11 +32,11 @@ pub(super) enum Role {
     ReadOnly,
     /// Not connected to the leader, for an unknown reason.
     Disconnected,
-    /// It accepts connections but does not answer.
+    /// The member accepts connections but does not answer.
     Unresponsive,
-    /// It does not accept connections.
+    /// The member does not accept connections.
     Down,
-    /// The console cannot ask it.
+    /// The console has no way to ask the member for its state.
     #[default]
     Unknown,
 }
@@ -92,7 +93,7 @@ pub(super) struct Learner {
     pub(super) lag: Option<u64>,
 }
 
-/// See the module documentation. `srvr` has only the fields up to `znodes`.
+/// The status that a member reports about itself. A report parsed from `srvr` has only the fields up to `znodes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) role: Role,
@@ -107,7 +108,7 @@ pub(super) struct Report {
     pub(super) disk: Option<Space>,
     /// Whether a log sync was slow recently.
     pub(super) is_disk_slow: bool,
-    /// Its other problems, each as a clause.
+    /// The member's other problems, each worded as a clause that can be inserted into a sentence.
     pub(super) warnings: Vec<String>,
     /// Set by a leader.
     pub(super) learners: Option<Vec<Learner>>,
@@ -120,7 +121,7 @@ impl Report {
             "id": self.id.map(|id| id.0),
             "role": self.role.name(),
             "version": self.version,
-            // A zxid can exceed the integers of JavaScript.
+            // Send the zxid as a string, because it can be too large for a JavaScript number.
             "zxid": self.zxid.map(|zxid| zxid.to_string()),
             "epoch": self.epoch,
             "connections": self.connections,
@@ -161,7 +162,8 @@ impl Report {
         })
     }
 
-    /// Returns `None` for any other text, such as the response to a command that is not whitelisted.
+    /// Parses the output of `srvr`. Returns `None` for any other text, such as the message that the command is not
+    /// whitelisted.
     pub(super) fn from_srvr(text: &str) -> Option<Self> {
         if text.starts_with("This ZooKeeper instance is not currently serving requests") {
             return Some(Self { role: Role::Looking, ..Self::default() });
@@ -185,7 +187,8 @@ pub(super) fn parse_hex(text: &str) -> Option<i64> {
     u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(u64::cast_signed)
 }
 
-/// The product and its version, from the version line of `srvr`. This server's line also starts with a ZooKeeper version.
+/// Extracts the product and its version from the version line of `srvr`. The leading number does not identify the
+/// product, because zoo-server's line also starts with a ZooKeeper version.
 fn product(line: &str) -> String {
     let full = line.split_once(',').map_or(line, |(full, _)| full);
     short(&match full.split_once("-zoo-server-") {

@@ -63,7 +63,7 @@ async fn take(context: &Context) -> Result<Sample, Unavailable> {
     tokio::task::spawn_blocking(|| finish(gathering)).await.ok().flatten().ok_or(Unavailable::Stopping)
 }
 
-/// This may block on a hanging file system.
+/// Builds a sample from the gathered status, and adds the free disk space. This may block on a hanging file system.
 fn finish(gathering: Gathering) -> Option<Sample> {
     let (at, wall) = (clock::now(), clock::wall());
     let reading = gathering.into_reading()?;

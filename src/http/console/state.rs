@@ -18,7 +18,7 @@ pub(in crate::http) struct Console {
     pub(super) sampled: Notify,
     pub(super) peers: Peers,
     pub(super) logins: Mutex<Logins>,
-    /// Surveys run one at a time, which bounds their memory and their cost.
+    /// Makes the queries for sessions and watches run one at a time, which bounds their memory and their cost.
     pub(super) surveys: Arc<Queue<()>>,
     /// Edits run one at a time, which bounds their memory and their sessions.
     pub(super) edits: Arc<Queue<()>>,

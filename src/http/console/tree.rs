@@ -50,7 +50,7 @@ async fn read(
     let (identities, options) = (access::authorize(context, peer, request)?, context.options.console.auth.clone());
     let has_lease = context.inspector()?.health().state != State::LeaseExpired;
     let reply = context.observe(TREE_ONLY, move |observation| {
-        // Without a leader, the ACLs here may be outdated.
+        // Refuse to read without a leader, because this server's copy of the ACLs may be outdated.
         if !observation.is_serving || !has_lease {
             return Err(Failure::not_serving());
         }
@@ -146,7 +146,7 @@ impl<'a> Quota<'a> {
         Some(Self { path, count, bytes: usage(stats.bytes, limits.bytes, limits.byte_hard_limit) })
     }
 
-    /// The largest share of a limit that is used.
+    /// How full the quota is: the highest ratio of usage to limit among its limits.
     fn fill(&self) -> f64 {
         let share =
             |usage: Usage| usage.hard.or(usage.soft).map_or(0.0, |limit| usage.used as f64 / limit.max(1) as f64);

@@ -34,7 +34,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    /// `membership` is `None` for a standalone server.
+    /// Assesses the ensemble from the states of its members. `membership` is `None` for a standalone server.
     pub(super) fn of(members: &[MemberState], membership: Option<&Membership>) -> Self {
         let has_leader = members.iter().any(|member| member.report.role.is_in_service());
         let detail = match membership {
@@ -198,7 +198,7 @@ fn other_problems(member: &MemberState) -> Vec<Problem> {
     problems
 }
 
-/// As in "servers 2, 3 and 5" or "server 2 or 3".
+/// Lists members for use in a sentence, such as "servers 2, 3 and 5" or "server 2 or 3".
 fn names<'a>(members: impl Iterator<Item = &'a MemberState>, conjunction: &str) -> String {
     let ids: Vec<_> = members.map(|member| member.id.to_string()).collect();
     let noun = if conjunction == "or" { "server" } else { "servers" };

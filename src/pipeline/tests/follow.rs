@@ -182,7 +182,7 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // The bound may overestimate by a sequence number, a TTL, unused identities and a duplicate entry, but little else.
+    // The bound may be too high, but only by about a sequence number, a TTL, unused identities and a duplicate entry.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
 }

@@ -97,7 +97,7 @@ fn what_apache_logs_and_answers() {
         };
         assert!(done.logged);
         assert_eq!(log, sorted(&step.record), "{}: {:?}", request.op, apaches);
-        // This Apache server answers create2 in a multi without the stat, as if it were create (ZOOKEEPER-4026).
+        // The recorded Apache version omits the 68-byte stat of each create2 in a multi (ZOOKEEPER-4026).
         match if request.op == OpCode::MULTI { create2s_of(&step.body).len() } else { 0 } {
             0 => assert_eq!(reply.get(4..).unwrap_or_default(), step.answer, "{}: the answer", request.op),
             create2s => assert_eq!(reply.len(), 4 + step.answer.len() + 68 * create2s),

@@ -46,7 +46,7 @@ fn owners_of_learners_are_no_connections() {
     for link in [0, 1, u32::MAX] {
         assert_eq!(Owner::learner(link).as_learner(), Some(link));
     }
-    // The replica encodes a connection's shard, its nonzero generation and its slot in one number.
+    // Owners of client connections (shard, nonzero generation and slot in one number) never decode as learner links.
     let connections = [0x0000_0001_0000_0000, 0xFF00_0001_0000_0000, 0xFFFF_FFFF_FFFF_FFFF, 1];
     assert!(connections.iter().all(|owner| Owner(*owner).as_learner().is_none()));
 }
@@ -122,8 +122,9 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert_eq!(bench.pipeline.revalidate(MONO, chosen, 9000, LINK), Err(SessionError::Unknown), "it is over");
 }
 
-/// A learner may forward a second `createSession` for a session that has moved. The session's end must still be
-/// reported to its real connection, because `MOVED` is not a connection.
+/// A learner may forward a second `createSession` for a session that has moved. That request has the marker `MOVED` as
+/// its owner, which is not a connection. The session must keep its real connection, so that its end can be reported
+/// there.
 #[test]
 fn a_moved_session_always_has_a_connection() {
     let mut bench = led(Options::default());
@@ -202,7 +203,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     assert!(bench.pipeline.sessions().is_live(session));
     bench.pipeline.begin_epoch(Epoch(2), far);
     assert_eq!(bench.pipeline.revalidate(far, session, 20_000, LINK), Ok(None));
-    // Another learner reports activity on a connection that the session has left.
+    // Activity reported by a learner that no longer owns the session does not extend the session.
     let elsewhere = bench.pipeline.sessions_mut().touch_for(session, 40_000, Owner::learner(4), far);
     assert_eq!(elsewhere, Err(SessionError::Moved));
     assert_eq!(bench.pipeline.sessions_mut().expire(at_ms(22_000)), [session]);
@@ -220,7 +221,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
     let mut dice = Dice::of_seed(seed);
     let mut bench = led(Options { extended_types: true, ..Options::default() });
     bench.authenticate("bob:secret");
-    // The follower applies the committed records, and finally the records that were not rolled back.
+    // This follower receives committed records during the run, and at the end all others that were not rolled back.
     let mut follower = Bench::with(bench.pipeline.options().clone()).pipeline;
     follower.join(MemberOptions::default());
     let (mut epoch, mut rewinds, mut undone) = (1, 0, 0);
@@ -333,8 +334,8 @@ fn who_stands_down_keeps_what_is_in_the_log() {
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
     assert_eq!(bench.pipeline.sessions().owner(other), None);
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
-    // After an epoch without transactions, the zxid returns to that of the last transaction. It must not stay in the
-    // new epoch, because the next leader's zxid may be from an older one.
+    // If a leader steps down without a transaction in its epoch, its zxid returns to that of the last transaction. The
+    // zxid must not stay in the unused epoch, because the next leader's zxid may be from an older epoch.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
     bench.pipeline.step_down(MONO);
     assert_eq!(bench.pipeline.zxid(), last);
@@ -387,7 +388,7 @@ fn init_config_in_zk_database() {
     assert_eq!((bench.pipeline.view().digest(), bench.pipeline.view().zxid()), (digest, zxid));
     assert_eq!(changes.iter().map(|change| &*change.path).collect::<Vec<_>>(), [config]);
     assert_eq!(bench.create("/b", 0).err(), ErrorCode::OK);
-    // Earlier versions of the tree do not show the configuration. If the znode is missing, `set_config` creates it.
+    // Trees from earlier versions lack the configuration znode. If the znode is missing, `set_config` creates it.
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: NOW, op: OpCode::DELETE };
     bench.pipeline.tree.apply(&header, &Txn::Delete { path: config.into() }, &mut changes);
     assert!(!bench.exists(config));

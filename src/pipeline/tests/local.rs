@@ -149,7 +149,7 @@ fn ephemeral_on_local_session() {
     let forwarded = Request { op: OpCode::CREATE, body: &plain, ..forwarded };
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &forwarded, &mut sink).err, ErrorCode::OK);
-    // If the leader assigned the id of an unknown session, it cannot be a learner's local session, so it has ended.
+    // An unknown session with an id from the leader's own range cannot be local to a learner, so it is expired.
     let own = Request { session: SessionId(bench.session.0 + 99), ..forwarded };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &own, &mut sink).err, ErrorCode::SESSION_EXPIRED);
 }

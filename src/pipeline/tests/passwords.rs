@@ -104,7 +104,7 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
     }
 
     let (_, record) = logged(&mut leader, |pipeline, sink| pipeline.withdraw_key(NOW, sink));
-    // An Apache leader passes the record on without the key.
+    // An Apache leader would forward this record without the key at its end. Truncate the record to imitate that.
     let mut late = member(3, SECRET);
     assert!(!follow(&mut late, &record[..36]), "it never had one");
     assert!(follow(&mut learner, &record));

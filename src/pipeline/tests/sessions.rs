@@ -113,7 +113,7 @@ fn without_the_list_the_record_is_bare() {
 fn a_list_too_long_for_the_log_is_left_out() {
     let mut bench = Bench::new();
     let long = "x".repeat(64 << 10);
-    // The paths exceed 1 MiB. Apache's servers reject records above 2 MiB, regardless of this server's limit.
+    // These paths total over 1 MiB, the limit that keeps a closeSession record below Apache's maximum of 2 MiB.
     for number in 0..=16 {
         assert_eq!(bench.create(&format!("/{long}{number}"), 1).err(), ErrorCode::OK);
     }
@@ -138,7 +138,7 @@ fn expired_sessions_are_closed_through_the_log() {
     assert!(!bench.exists("/e"));
 }
 
-/// Runs one step of a long end, and returns its result and log record.
+/// Runs one step of closing a session that has many ephemerals. Returns the step's result and log record.
 fn continue_end(bench: &mut Bench) -> (Done, Vec<u8>) {
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };

@@ -176,7 +176,7 @@ fn sequential_names_are_the_parents_stored_cversion() {
 
 #[test]
 fn sequence_numbers_are_printed_as_java_prints_them() {
-    // `String.format(Locale.ENGLISH, "%010d", ...)` under OpenJDK 17.
+    // The expected strings come from `String.format(Locale.ENGLISH, "%010d", ...)` under OpenJDK 17.
     let cases = [
         (0, "0000000000"),
         (-1, "-000000001"),

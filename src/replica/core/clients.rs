@@ -40,15 +40,16 @@ pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session:
             if let Some(previous) = previous_owner.and_then(local_connection) {
                 core.turn_away(previous);
             }
-            // The password may have changed since the client received it.
+            // Return the current password. A change of the session key may have replaced the one that the client sent.
             let password = core.pipeline().password_of(session);
             core.reply(connection, ReplyKind::Opened { session, timeout_ms, password });
         }
     }
 }
 
-/// Touches the session. Closes the connection if the session has ended or moved, because the client believes that it
-/// still has its ephemerals. `stays_open` can keep the connection of an ended session open.
+/// Records client activity, which keeps the session alive. If the session has ended or moved, closes the connection,
+/// because the client would otherwise believe that it still has its ephemerals. The connection of an ended session is
+/// kept if `stays_open` returns true.
 pub(crate) fn touch(
     core: &mut Core,
     connection: ConnectionId,
@@ -68,8 +69,9 @@ pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
     core.tell_shard(connection.shard, ToShard::Left(connection));
 }
 
-/// Closes an ended session's connection after its pending responses. A learner closes its own connections when it
-/// applies the transaction. Skips `answered`, which already has its last response.
+/// Closes an ended session's connection after its pending responses. Does nothing if the client is connected to a
+/// learner, because the learner closes the connection when it applies the transaction. Also skips the connection
+/// `answered`, whose last response is already queued.
 pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
     let Some(owner) = owner else { return };
     core.meter_mut().count_ended_session();

@@ -22,7 +22,7 @@ struct InFlight {
     unconfirmed_syncs: u32,
     /// The batch holds the response to a reconfiguration whose configuration is not saved yet.
     awaits_configuration: bool,
-    /// The sessions at its last version, if that version is to become a snapshot.
+    /// If the batch's last tree version is to be saved as a snapshot: the sessions that exist at that version.
     snapshot_sessions: Option<SessionList>,
     launched: Instant,
     /// When its records were made.
@@ -117,7 +117,8 @@ impl CommitQueue {
         }
     }
 
-    /// Confirms the oldest `sync`. Returns false if none waits here.
+    /// Records that a quorum has confirmed the leader for the oldest waiting `sync`. Returns false if no batch in this
+    /// queue has such a `sync`.
     pub(super) fn confirm_sync(&mut self) -> bool {
         let Some(oldest) = self.batches.iter_mut().find(|batch| batch.unconfirmed_syncs > 0) else { return false };
         oldest.unconfirmed_syncs -= 1;

@@ -3,11 +3,12 @@
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// Space that the log must offer in addition to its longest record, regardless of its segment size. With less, a record
-/// of that length might never be admitted, and would block all later records.
+/// Space that the log must offer in addition to the space for the longest allowed record, regardless of its segment
+/// size. With less, such a record might never fit, and would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
-/// The space that the log guarantees and the space used, both as total batch cost since the start.
+/// The space that the log guarantees and the space used. Both are running totals, in bytes of batch cost (an upper
+/// bound for the log space that a batch needs).
 #[derive(Debug, Default)]
 pub(crate) struct LogRoom {
     admit_through: u64,
@@ -57,7 +58,8 @@ impl LogRoom {
         }
     }
 
-    /// Records that the disk is full and that this write, or the next, does not fit.
+    /// Records that writes are now refused: the disk is full, and the current or the next write does not fit in the
+    /// log.
     pub(crate) fn mark_exhausted(&mut self) {
         if !std::mem::replace(&mut self.is_exhausted, true) {
             tracing::error!(
@@ -67,7 +69,8 @@ impl LogRoom {
         }
     }
 
-    /// Resets the totals, because the log restarts its own after a truncation or a snapshot installation.
+    /// Resets the totals to zero, because the log does the same with its totals after a truncation or a snapshot
+    /// installation.
     pub(crate) const fn restart(&mut self) {
         self.given = 0;
         self.admit_through = 0;

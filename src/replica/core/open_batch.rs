@@ -23,7 +23,7 @@ pub(crate) struct OpenBatch {
     record: Vec<u8>,
     /// The number of the open segment. Numbers continue across batches.
     segment_number: u64,
-    /// By shard and slot: the number of the segment that holds the connection's newest write.
+    /// For each connection, indexed by shard and slot: the number of the segment that holds its newest write.
     last_segment: Vec<Vec<u64>>,
 }
 

@@ -29,8 +29,8 @@ impl Schedule {
     /// Records a timer event. `tick` is `tickTime`.
     pub(crate) fn note_tick(&mut self, now: Instant, tick: Duration) {
         if now.since(std::mem::replace(&mut self.ticked, now)) > tick {
-            // After a pause, delay expiry by a tick. Learners report client activity in ping responses, and the leader
-            // only now resumes pinging.
+            // The process was paused, so delay session expiry by a tick. The leader first has to ping its learners
+            // again, because they report client activity in their ping responses.
             self.expires_from = now + tick;
         }
     }

@@ -2,12 +2,13 @@
 //! between half and all of its limit, so that members do not all snapshot at once (Apache's
 //! `SyncRequestProcessor.shouldSnapshot`).
 //!
-//! Apache's limit of 4 GiB is too high for a small tree: with 1 MB writes, startup would replay gigabytes of log. So
-//! the limit also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]).
+//! Apache's default limit of 4 GiB of log between snapshots is too high for a small tree: with 1 MB writes, startup
+//! would replay gigabytes of log. So the limit also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]).
 
 /// The limit for log growth, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// The minimum for that limit. The actual threshold is between half and all of the limit.
+/// The limit derived from the last snapshot's size is never below this many bytes. The threshold that triggers a
+/// snapshot is between half and all of the limit.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Counts what was logged since the last snapshot.
@@ -20,7 +21,8 @@ pub(super) struct SnapshotTrigger {
     txns: u64,
     bytes: u64,
     txns_at: u64,
-    /// Picks the threshold for bytes within its range, which changes with `snapshot_len`.
+    /// A random number that selects the byte threshold within its range. The threshold itself is not stored, because
+    /// the range changes with `snapshot_len`.
     bytes_draw: u64,
     random: u64,
 }
@@ -76,7 +78,8 @@ impl SnapshotTrigger {
         bytes_max / 2 + self.bytes_draw.checked_rem(bytes_max / 2).unwrap_or(0)
     }
 
-    /// A number below `bound` (0 if that is 0), by xorshift: only the spread matters.
+    /// A pseudo-random number below `bound`, or 0 if `bound` is 0. Xorshift is good enough, because the numbers only
+    /// have to spread snapshots over time.
     fn draw(&mut self, bound: u64) -> u64 {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;

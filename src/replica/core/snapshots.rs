@@ -39,7 +39,8 @@ impl Snapshots {
         is_due
     }
 
-    /// The claimed snapshot's version is committed.
+    /// Call this when the tree version chosen for the snapshot is committed. The snapshot then waits until the local
+    /// log is durable up to that version.
     pub(super) fn await_log(&mut self, version: Version, sessions: SessionList) {
         self.waiting = Some((version, sessions));
     }

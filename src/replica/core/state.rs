@@ -165,7 +165,8 @@ impl Core {
         self.room.fits(self.open.cost_with(record_len) + reserve)
     }
 
-    /// Starts refusing writes if the disk is full and a record has to wait for space, now or with the next write.
+    /// Starts refusing writes if the disk is full and the log's remaining space is used up. That is the case if records
+    /// already wait for space (`has_backlog`), or if even a small write would not fit.
     pub(crate) fn refuse_writes_if_full(&mut self, has_backlog: bool) {
         if self.room.is_disk_full() && (has_backlog || !self.has_room_for(SMALL_RECORD_LEN, SESSION_RESERVE_BYTES)) {
             self.room.mark_exhausted();
@@ -219,8 +220,8 @@ impl Core {
         if let Some(log) = log {
             self.append(log, batch.records);
         }
-        // A learner logs its records elsewhere and applies them on commit. It still needs snapshots, or its log would
-        // grow forever. The sessions must match the snapshot's version.
+        // A learner's batches hold no log records, but it needs snapshots too, or its log would grow forever. Only the
+        // newest version can become a snapshot, because the session list saved with it is the current one.
         let is_snapshot = launch.takes_writes && newest == self.pipeline.view().zxid() && self.snapshots.claim_if_due();
         let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
         self.queue.push(self.now.instant, batch, launch.awaits_configuration, sessions);
@@ -253,7 +254,7 @@ impl Core {
         self.log_durable
     }
 
-    /// The value can decrease after a truncation or a snapshot installation.
+    /// Records the last durable zxid of the log. It can decrease after a truncation or a snapshot installation.
     pub(crate) const fn set_log_durable(&mut self, through: Zxid) {
         self.log_durable = through;
     }
@@ -346,8 +347,7 @@ impl Core {
     pub(crate) fn end_role(&mut self) {
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         self.drop_batches();
-        // Applied records stay, because the log has them. If the next leader lacks them, they are removed from both log
-        // and tree.
+        // Keep applied records: they are logged. If the next leader lacks them, they are removed from log and tree.
         let head = self.pipeline.create_version();
         self.pipeline.committed(head.zxid());
         self.pipeline.rewind(&head, self.now.instant);

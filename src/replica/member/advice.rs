@@ -26,7 +26,8 @@ pub(super) fn discard_command(folders: &[PathBuf]) -> String {
     moves.collect::<Vec<_>>().join(" && ")
 }
 
-/// Command that copies the replaced files to a separate data folder, and the `dataDir` of that folder.
+/// Builds a shell command that copies the files replaced by the leader's snapshot to a separate data folder. Returns
+/// the command and the `dataDir` value for that folder.
 fn restore_command(folders: &[PathBuf]) -> Option<(PathBuf, String)> {
     let first = folders.first()?;
     let data_dir = first.parent()?.join("restored");

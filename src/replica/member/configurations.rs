@@ -11,7 +11,7 @@ use crate::quorum::Membership;
 use crate::replica::core::Core;
 use crate::replica::event::Action;
 
-/// Every change is passed to the election and saved.
+/// The committed and the proposed configuration. Every change to them is passed to the election and saved to disk.
 pub(crate) struct Configurations {
     active: Arc<Membership>,
     last_seen: Option<Arc<Membership>>,
@@ -97,7 +97,7 @@ impl Configurations {
 
     pub(super) const fn complete_save(&mut self, is_saved: bool) {
         self.saving = self.saving.checked_sub(1).expect("a configuration is saved that was asked for");
-        // Every save writes both configurations, so it makes up for earlier failures.
+        // Every save writes both configurations, so one successful save cancels earlier failures.
         self.has_failed = !is_saved;
     }
 }

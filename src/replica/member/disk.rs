@@ -13,11 +13,11 @@ use crate::storage::image::ImageSource;
 /// The saved epochs and the pending storage operations.
 pub(crate) struct Disk {
     epochs: Epochs,
-    /// In request order, each with the `role_number` at its request.
+    /// The pending operations in request order. Each is stored with the `role_number` at the time of its request.
     pending: VecDeque<(Work, u64)>,
     /// Increases with each election won or lost, so that a new role never receives the completions of an earlier one.
     role_number: u64,
-    /// The log core keeps the log after this zxid for learners.
+    /// The zxid after which the log core was last asked to keep all records, because learners still need them.
     log_kept: Option<Zxid>,
 }
 

@@ -1,12 +1,14 @@
 //! A member whose history may lack acknowledged writes: it has no data, or had none when it last joined.
 //!
 //! A member without data may be new, or may have lost its disk. It collects the other servers' votes before it votes
-//! itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member first saves a
-//! mark that its history is in doubt, and then joins. Its acknowledgements count, but its vote counts neither in an
-//! election nor towards establishing an epoch. The member removes the mark when everything that the leader sent before
-//! UPTODATE is durable. It then has every write that it may have acknowledged earlier. That includes uncommitted
-//! proposals of the current epoch. They matter because the leader may still count the member's acknowledgements from
-//! before the disk loss, and the leader sends them again before UPTODATE.
+//! itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member saves a mark
+//! that its history is *in doubt*, and then joins. While it has the mark, its acknowledgements count, but its vote
+//! counts neither in an election nor towards establishing an epoch.
+//!
+//! The member removes the mark when everything that the leader sent before UPTODATE is durable. It then has every write
+//! that it may have acknowledged before the disk loss. That includes uncommitted proposals of the current epoch, which
+//! the leader sends again before UPTODATE. The member needs them because the leader may still count its old
+//! acknowledgements of them.
 
 use super::context::Context;
 use super::options::MemberOptions;
@@ -16,7 +18,7 @@ use crate::storage::epochs::{EpochChange, Epochs};
 
 /// Whether a member with this data may have lost acknowledged writes, so that its vote must not count.
 pub(super) fn is_doubtful(options: &MemberOptions, epochs: Epochs, log_end: Zxid) -> bool {
-    // Ignore acceptedEpoch: it may have been promised to a leader that was never established.
+    // acceptedEpoch is no sign of data: the member may have accepted it from a leader that was never established.
     let is_empty = epochs.current == Epoch(0) && log_end == Zxid::ZERO;
     !options.is_new && (epochs.in_doubt || is_empty)
 }
@@ -51,8 +53,8 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
     }
 }
 
-/// Saves the mark when a member without data learns that the ensemble has data. Otherwise, after a restart, it could
-/// elect another empty member while those with data are down (seed 101098 of the simulator).
+/// Saves the in-doubt mark when a member without data learns that the ensemble has data. Without the mark, the member
+/// could restart and elect another empty member while the members with data are down (seed 101098 of the simulator).
 pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
     if cx.election.has_heard_history() && !cx.disk.epochs_to_be().in_doubt {
         save_mark(cx, true);

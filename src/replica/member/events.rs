@@ -17,20 +17,25 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         Event::Configured => return handle_configured(role, cx),
         Event::ConfigureFailed => return handle_configure_failed(role, cx),
         Event::Notification { from, bytes } => handle_notification(cx, from, &bytes),
-        // Elections do not wait for unreachable peers.
+        // The election tracks which peers are reachable, so that it does not wait for the others.
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
         Event::PeerLost(peer) => cx.election.disconnected(cx.now(), peer),
         event => match (role, event) {
             (Role::Leading(leading), event) => return leading.handle_link_event(cx, event),
             (_, Event::LinkOpened(link, _)) => cx.core.emit(Action::CloseLink(link)),
             (Role::Following(following), event) => return following.handle_leader_event(cx, event),
-            // A late event on a connection of an earlier role.
+            // Ignore the event: it comes from a connection of a role that has already ended.
             (Role::Settling | Role::Looking(_), _) => {}
         },
     }
     Ok(())
 }
 
+/// Handles a report from the log core.
+///
+/// Four reports need no action from a member. After `Truncated`, the caller reloads the state and sends
+/// `Event::Reloaded`, and the member acts on that event instead. `Purged` only lists old files that were removed. After
+/// `Failed` or `Closed`, the caller stops the replica.
 fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
     match *report {
         Report::Durable { through, .. } => handle_durable(role, cx, through),
@@ -41,9 +46,9 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         Report::Kept { .. } => advice::log_kept_files(&cx.options.data_folders),
         Report::Installed { zxid } => handle_installed(role, cx, zxid),
         Report::InstallFailed { zxid, .. } => handle_install_failed(role, cx, zxid),
-        // These are the same for every server, so `Replica` handles them.
+        // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
         Report::SnapshotDone(_) | Report::SnapshotFailed { .. } => {}
-        // `Event::Reloaded` follows a truncation. The caller stops the replica when the log has failed or closed.
+        // A member ignores these reports, because the replica's caller handles them (see this function's doc comment).
         Report::Truncated { .. } | Report::Purged { .. } | Report::Failed(_) | Report::Closed => {}
     }
     Ok(())
@@ -176,7 +181,7 @@ pub(super) fn perform_election(role: &mut Role, cx: &mut Context<'_>, action: El
             cx.core.emit(Action::Notify { to, bytes: bytes.into() });
         }
         ElectionAction::Elected(outcome) => transitions::take_role(role, cx, &outcome),
-        // A vote has a newer committed configuration. The election already uses it.
+        // A peer's vote carried a newer committed configuration. The election has already switched to it.
         ElectionAction::MembershipSeen(membership) => {
             cx.configurations.activate(cx.core, cx.election, &membership);
         }

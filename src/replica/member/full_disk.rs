@@ -1,13 +1,13 @@
 //! A leader with a full disk steps down, so that a member with free space can be elected.
 //!
-//! No timeout would remove such a leader: it proposes nothing, while reads, pings and sessions keep working. It steps
-//! down only if its followers form a quorum without it.
+//! No timeout would remove such a leader: it stops proposing writes, but reads, pings and sessions keep working. It
+//! steps down only if its followers can form a quorum without it.
 //!
-//! A voter with a full disk sits out the election for a while after it stops leading or following. Otherwise it would
-//! often win with the newest history or the highest id, or elect a leader that it then cannot follow.
+//! A voter with a full disk *abstains* (sits out elections) for a while after it stops leading or following. Otherwise
+//! it would often win with the newest history or the highest id, or elect a leader that it then cannot follow.
 //!
-//! Whether another member has space is unknown until it leads. If all share one full disk, they step down in turn, at
-//! growing intervals.
+//! A leader cannot know whether the other members have disk space. If all members share one full disk, each becomes
+//! leader and steps down in turn, at growing intervals.
 
 use std::time::Duration;
 
@@ -21,12 +21,13 @@ const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
 /// Ticks for which a member initially sits out an election. This is long enough for the others to finish, but only a
-/// short delay if they need its vote. The time doubles with each abstention until the member serves again. The cap is
-/// twice `initLimit`. That is the time that would be lost otherwise: a leader elected with this member's vote would
-/// wait that long for the member to join.
+/// short delay if they need its vote. The time doubles with each abstention until the member serves again, up to twice
+/// `initLimit`. That cap is the time that voting would waste: a leader elected with this member's vote would wait that
+/// long for the member to join.
 const ABSTENTION_TICKS: u32 = 2;
-/// Minimum time to sit out, as a multiple of `finalizeWait`. With short ticks the election would otherwise still be
-/// running, and a returning member with the highest id would win (seed 1019931 of the simulator).
+/// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without it, a short `tickTime` would let the
+/// member return while the election is still running. It would then win if it has the highest id (seed 1019931 of the
+/// simulator).
 const ABSTENTION_ELECTIONS: u32 = 5;
 
 /// Ticks that a member stays out of the ensemble after running out of memory.
@@ -56,8 +57,8 @@ impl FullDisk {
             self.since.get_or_insert(now);
         } else if self.since.take().is_some() {
             self.step_downs = 0;
-            // A reopened log, as after a failed snapshot installation, reports space until it tries to use it. That
-            // must not end the abstention (seed 875896 of the simulator).
+            // End only an abstention caused by a full log. After a failed snapshot installation, the reopened log
+            // wrongly reports space until it tries to use it (seed 875896 of the simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }

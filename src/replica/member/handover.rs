@@ -11,7 +11,8 @@ pub(crate) struct Handover {
     designated: Option<ServerId>,
     /// The leader's records did not match the local history, so the next attempt requests a snapshot.
     wants_snapshot: bool,
-    /// The highest epoch that a member promised to another leader, as learned while leading.
+    /// The highest epoch that another member had already accepted from a different leader. This server learns it while
+    /// leading, and must choose a higher epoch when it next leads.
     promised_beyond: Epoch,
     /// The leader that this member has voted for last.
     voted_for: Option<ServerId>,
@@ -42,7 +43,7 @@ impl Handover {
         std::mem::take(&mut self.wants_snapshot)
     }
 
-    /// An epoch that this server's next one must exceed.
+    /// The next epoch that this server starts as leader must be higher than this one.
     pub(super) const fn promised_beyond(&self) -> Epoch {
         self.promised_beyond
     }

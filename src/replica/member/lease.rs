@@ -21,8 +21,8 @@ pub(crate) struct Lease {
     gap_start: Option<Instant>,
 }
 
-/// A period of more than a tick without a lease, during which the shards answer no client. Shorter periods are ignored.
-/// They cannot make a session expire, because a connection that waits for an answer counts as active.
+/// A period of more than a tick without a lease, during which the shards answer no client. Shorter periods are ignored,
+/// because they cannot make a session expire: a connection that waits for an answer counts as active.
 pub(super) enum Gap {
     None,
     Open,
@@ -52,9 +52,9 @@ impl Lease {
         }
     }
 
-    /// Called at each tick of a leader, which expires no sessions during a gap. Reports [`Gap::Closed`] once per gap. A
-    /// gap counts as open for at most `syncLimit`, so that dead sessions still expire if the quorum is always too slow
-    /// to renew the lease.
+    /// Tracks periods without a lease (gaps), because a leader must not expire sessions during them. The leader calls
+    /// this at each tick. Reports [`Gap::Closed`] once per gap. A gap counts as open for at most `syncLimit`, so that
+    /// dead sessions still expire if the quorum is always too slow to renew the lease.
     pub(super) fn track_gap(&mut self, now: Instant, options: &MemberOptions) -> Gap {
         if now <= self.until {
             return self.gap_start.take().map_or(Gap::None, |start| Gap::Closed(now.since(start)));
@@ -66,7 +66,8 @@ impl Lease {
         if is_open { Gap::Open } else { Gap::None }
     }
 
-    /// Warns once per expiry. Otherwise nothing would explain why clients of a lagging member wait.
+    /// Logs one warning each time the lease expires. Without it, the operator could not tell why the clients of a
+    /// lagging member get no responses.
     pub(super) fn log_if_expired(&mut self, now: Instant) {
         let has_expired = Instant(0) < self.until && self.until < now;
         if !std::mem::replace(&mut self.has_logged_expiry, has_expired) && has_expired {

@@ -36,8 +36,8 @@ impl Looking {
             "a member that votes has applied its whole log, and logged what it has applied"
         );
         cx.stats.count_election();
-        // As in `zab`, a record of an epoch implies that epoch's initial history. Voting with a lower epoch could elect
-        // a leader that this server's ACKEPOCH then shows to be behind.
+        // Vote with at least the last record's epoch: as in `zab`, a record implies its epoch's initial history. A
+        // lower epoch could elect a leader that turns out to lag behind this server when it receives the ACKEPOCH.
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);
@@ -71,7 +71,7 @@ impl Looking {
         }
     }
 
-    /// Apache's `QuorumPeer.run` and `ReadOnlyZooKeeperServer`.
+    /// Starts serving read-only clients, like Apache's `QuorumPeer.run` and `ReadOnlyZooKeeperServer`.
     fn enter_read_only(&mut self, core: &mut Core) {
         self.is_read_only = true;
         tracing::warn!(target: "ensemble", "no leader found, serving read-only clients");

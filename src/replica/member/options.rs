@@ -31,7 +31,8 @@ pub struct EnsembleOptions {
     pub notification_max_ms: u64,
     /// How long a server whose vote has a quorum waits for a better vote, in milliseconds (`finalizeWait`).
     pub finalize_wait_ms: u64,
-    /// `leader.maxTimeToWaitForEpoch`, milliseconds; `None`: no limit of its own.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds: how long a leader without a quorum keeps waiting although a
+    /// voter has started a new election. With `None`, only the other timeouts apply.
     pub epoch_wait_max_ms: Option<u64>,
     /// `readonlymode.enabled`: whether read-only clients are served without a leader.
     pub read_only_mode: bool,
@@ -39,8 +40,8 @@ pub struct EnsembleOptions {
     pub local_sessions: bool,
     /// `localSessionsUpgradingEnabled`.
     pub local_session_upgrading: bool,
-    /// `zoo.quorum.acceptUnknown`: whether non-members may follow. With `reconfigEnabled` they may anyway, but the
-    /// leader does not trust them.
+    /// `zoo.quorum.acceptUnknown`: whether servers outside the configuration may follow. With `reconfigEnabled` they
+    /// may follow even without this option, but the leader then does not trust them.
     pub accept_unknown: bool,
     /// `forceSnapshotSync`: whether a leader always sends a snapshot.
     pub force_snapshot_sync: bool,

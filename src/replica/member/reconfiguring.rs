@@ -27,7 +27,7 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 }
 
 /// Answers the client that asked for a reconfiguration. Call it when this server and a quorum of the new configuration
-/// have saved it: from then on this quorum can start without the removed members.
+/// have saved that configuration. From then on, that quorum can restart without the removed members.
 ///
 /// Returns the planned step down (`leaves`) only if no client was waiting. Otherwise the step down happens in a later
 /// turn, because it would close all connections before the response is sent.

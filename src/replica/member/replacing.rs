@@ -19,7 +19,7 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
     let sessions = cx.core.pipeline().sessions().iter().collect();
     let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
-    // Each process has its own random seed, and no two of its installations begin at the same instant.
+    // The log id is unique: each process has a random seed, and no two of its installations start at the same time.
     let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed).hash_one((zxid.0, cx.now().0));
     cx.disk.install(cx.core, zxid, source, log_id);
 }
@@ -30,7 +30,7 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
     cx.core.room_mut().restart();
     cx.history.truncate(zxid);
     if cx.history.last_record() != zxid {
-        // After a failed snapshot installation, the history belongs to that snapshot and does not match the log.
+        // The in-memory history is left over from a failed snapshot installation and does not match the log.
         cx.history.reset(zxid);
     }
 }

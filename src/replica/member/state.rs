@@ -143,8 +143,8 @@ impl Member {
     }
 
     pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
-        // Do not close before the `closeSession` response. It may wait for the disk or, for a learner's local session,
-        // for the leader's responses to earlier requests.
+        // Keep the connection open until its `closeSession` is answered. That response may wait for the disk. For a
+        // learner's local session, it may also wait for the leader's responses to earlier requests.
         clients::touch(core, connection, session, at, || match &self.role {
             Role::Settling => true,
             Role::Looking(looking) => !looking.is_read_only(),
@@ -180,10 +180,11 @@ impl Member {
         self.run_leader(core, Leading::maintain);
     }
 
-    /// Makes a learner leave the ensemble, because it cannot reject committed writes.
+    /// Makes a learner that is out of memory leave the ensemble. It has no other way to stop its tree from growing,
+    /// because it cannot reject committed writes.
     ///
-    /// It rejoins after a pause, because only the leader's transactions can delete znodes here. It does not leave while
-    /// receiving a snapshot, because installing the snapshot frees the old state.
+    /// The learner rejoins after a pause, because only the leader's transactions can delete znodes and free its memory.
+    /// It does not leave while receiving a snapshot, because installing the snapshot frees the old state.
     pub(crate) fn handle_memory_exhausted(&mut self, core: &mut Core) {
         self.run(core, |role, cx| match role {
             Role::Following(following) if following.is_serving() => {

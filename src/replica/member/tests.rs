@@ -514,7 +514,7 @@ fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_a
     let replies = world.ask(1, ShardItem::Write(write), body);
     let [(ReplyKind::Answer(frame), frames)] = replies.as_slice() else { panic!("no answer: {replies:?}") };
     assert_eq!(frames[frame.clone()][16..20], (-119_i32).to_be_bytes(), "NOTREADONLY");
-    // ZOOKEEPER-3526: none of these records may be sent to a learner or used in a vote.
+    // ZOOKEEPER-3526: read-only mode must leave no records that could reach a learner or affect a vote.
     let server = &world.servers[&1];
     assert_eq!((member(server).history().last_record(), server.core().log_end()), (Zxid::ZERO, Zxid::ZERO));
 
@@ -533,8 +533,8 @@ fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_a
     world.create(1, session, 1, "/a");
 }
 
-/// The logs of followers and observers grow like the leader's. Without snapshots they could never be purged, and
-/// restarts would take longer and longer.
+/// Followers and observers must write snapshots too, because their logs grow like the leader's. Without snapshots the
+/// logs could never be purged, and restarts would take longer and longer.
 #[test]
 fn every_member_writes_snapshots_whoever_leads() {
     let mut world = World::new();
@@ -551,7 +551,8 @@ fn every_member_writes_snapshots_whoever_leads() {
     }
 }
 
-/// A leader steps down after claiming a snapshot, before its version is committed. It must still write the next one.
+/// A leader chooses a tree version for a snapshot, but steps down before that version is committed. The abandoned
+/// snapshot must not keep the server from writing the next one.
 #[test]
 fn a_snapshot_that_was_lost_with_the_term_does_not_keep_the_next_from_being_written() {
     let mut world = World::new();
@@ -585,8 +586,8 @@ fn a_snapshot_that_was_lost_with_the_term_does_not_keep_the_next_from_being_writ
     );
 }
 
-/// A quorum may commit a record before the local disk has it. A snapshot of that record would leave a log that ends
-/// before its snapshot.
+/// A quorum may commit a record before the local disk has it. A snapshot that includes this record must wait, or a
+/// crash could leave a log that ends before the snapshot.
 #[test]
 fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
     for id in [1, 3] {
@@ -893,9 +894,10 @@ fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// A log that does not reach back to the truncation point must be replaced by a snapshot. To request the snapshot, the
-/// server hides its history, and then does not count towards a new leader's quorum. So it must not keep hiding the
-/// history from later leaders. Otherwise the only other remaining server would never have a quorum (seed 452268).
+/// If a server's log does not reach back to the truncation point, the server needs a snapshot. It requests one by
+/// hiding its history, and then does not count towards a new leader's quorum. So it must not keep hiding the history
+/// from later leaders. Otherwise, with only two servers left, the other one would never get a quorum (seed 452268 of
+/// the simulator).
 #[test]
 fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
     let mut world = World::new();
@@ -910,8 +912,8 @@ fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// Like the previous test, but the leader has no data. It must distinguish a learner that hides its history from one
-/// that has none.
+/// A log that cannot be truncated must be replaced by a snapshot even if the leader has no data. The leader must
+/// distinguish a learner that hides its history to request a snapshot from one that has no history.
 #[test]
 fn a_log_that_cannot_be_cut_is_replaced_by_the_state_of_a_leader_that_has_none() {
     let mut world = World::new();
@@ -999,7 +1001,7 @@ fn a_learner_on_whom_its_leader_hangs_up_does_not_come_again_all_the_time() {
     world.run(30_000);
     assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
     let often = world.refused[&1];
-    // Expect about one attempt per second, more at first. Without backoff there would be 600, one per step.
+    // Expect about one attempt per second, more at first. Without backoff there would be 600, one per test step.
     assert!((25..=60).contains(&often), "{often} times");
     world.refused.clear();
     world.run(2_000);

@@ -26,8 +26,8 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
     continue_endings(primary, core)
 }
 
-/// Queues a close request if it needs several transactions, or if recent closes have deleted enough ephemerals. Returns
-/// whether it was queued.
+/// Queues a close request if it needs several transactions, or if recent closes have already deleted one turn's worth
+/// of ephemerals. Returns whether it was queued.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();
@@ -63,7 +63,7 @@ pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> 
         in_line = in_line.saturating_sub(1);
         let Some(session) = next else { break };
         if !primary.prepare_to_append(core)? {
-            // The next leader handles this session.
+            // This server may no longer create transactions. The next leader will close the session.
             break;
         }
         let len = if takes_steps(primary, core) {
@@ -85,7 +85,7 @@ pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> 
 }
 
 fn expire_next(primary: &mut impl Primary, core: &mut Core) -> Option<SessionId> {
-    // Sessions stay alive until the log has space to close at least one.
+    // Expire no session while the log lacks the space to close even one.
     if !has_room_for_session(core) {
         return None;
     }
@@ -107,7 +107,7 @@ fn continue_end(primary: &mut impl Primary, core: &mut Core, session: SessionId)
     } else {
         let asker = primary.endings().take_asker(session);
         let cxid = match asker {
-            // The learner waits for a transaction even if the session is already closed.
+            // The learner needs a transaction to answer its client, even if the session is already closed.
             Some(Asker::Learner(cxid)) => Some(cxid),
             Some(Asker::Client(_, xid)) => is_there.then_some(xid.0),
             None => is_there.then_some(0),

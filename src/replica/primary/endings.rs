@@ -49,8 +49,8 @@ impl Endings {
         self.client(session) == Some(connection)
     }
 
-    /// Whether no close request is pending and no session is partly closed. An earlier release of this server would
-    /// keep a partly closed session alive.
+    /// Whether no close request is pending and no session is partly closed. The second condition matters for a
+    /// downgrade: an earlier release of this server would keep a partly closed session alive.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
@@ -113,7 +113,7 @@ impl Endings {
     pub(super) fn expire_next(&self, sessions: &mut Sessions) -> Option<SessionId> {
         loop {
             let session = sessions.expire_next(self.due)?;
-            // A session that a former leader partly closed may already be queued by a close request.
+            // Skip a session that a former leader partly closed, if a close request has already queued it.
             if !sessions.is_ending(session) || !self.line.contains(&session) {
                 return Some(session);
             }

@@ -110,7 +110,7 @@ pub(crate) fn handle_write<P: Primary>(
         Upgrade::Needed => {
             transact(primary, core, |pipeline, sink| pipeline.upgrade(now.wall, now.instant, write.session, sink));
             if core.pipeline().is_epoch_full() {
-                // The leader steps down, which closes the connection.
+                // The epoch has no zxid left for the write. The leader steps down, which closes the connection.
                 return primary.prepare_to_append(core).map(drop);
             }
         }

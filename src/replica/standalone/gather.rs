@@ -5,29 +5,35 @@
 //! that were just answered write again in less time than a sync takes, waiting for them is faster. One sync then serves
 //! both groups, and the device does half the work.
 //!
-//! So the next batch is held until it has grown by the number of records just answered. The delay is capped at 80% of
-//! the previous batch's duration, because waiting for a whole sync gains nothing. The expected writes do not arrive in
-//! time if clients pause between requests, send at a fixed rate, or send more requests than the cores can handle in
-//! that time. After such failed predictions, batches are held less and less often, down to one in [`SKIP_MAX`].
+//! So the next batch is held until it has gained as many records as the previous batch had. The delay is capped at 80%
+//! of the previous batch's duration, because waiting for a whole sync gains nothing. Holding is a prediction that the
+//! clients will write again in time. It fails if they pause between requests, send at a fixed rate, or send more
+//! requests than the cores can handle during the delay. After failed predictions, batches are held less and less often,
+//! down to one in [`SKIP_MAX`].
 //!
-//! Large batches are not held: the cores are busy then, and the disk works in parallel.
+//! Large batches are not held. Under such a load the CPU cores are busy, and it is faster to let the disk sync one
+//! batch while they prepare the next.
 //!
-//! A leader never holds batches. A quorum round trip takes longer than its sync, and it has several batches in flight.
+//! A leader never holds batches. Its round trip to a quorum takes longer than its own disk sync, and it has several
+//! batches in flight.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// No batch is held for longer, however slow the device is.
+/// The longest time for which a batch is held, however slow the disk is.
 const HOLD_MAX: Duration = Duration::from_micros(500);
-/// The largest batch size worth waiting for. With 8 clients, one shared sync gave the same throughput as two. With 100
-/// it gave 10% less.
+/// A batch is held only if it is expected to reach at most this many records, because holding larger batches lowers
+/// throughput. With 8 clients, holding a batch so that all clients share one disk sync gave the same throughput as two
+/// syncs without holding. With 100 clients, holding lowered throughput by 10%.
 const RECORDS_MAX: u64 = 16;
-/// Maximum number of batches that skip the delay after failed predictions.
+/// The limit of the backoff: the most batches that are launched without delay after the expected writes failed to
+/// arrive.
 const SKIP_MAX: u32 = 512;
-/// Consecutive correct predictions needed to halve the backoff. One is not enough, because the losses exceed the gains
-/// if every second prediction fails. For example, take two clients, of which one needs slightly less time than a sync
-/// to write again, and the other slightly more. They would lose 20% of their throughput.
+/// The backoff is halved after the expected writes have arrived in time for this many held batches in a row. One
+/// success is not enough, because holding costs more than it gains if every second attempt fails. For example, take two
+/// clients: one writes again slightly sooner than a disk sync takes, and the other slightly later. Halving after every
+/// success would cost them 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.
@@ -49,7 +55,7 @@ pub(super) struct Gathering {
 struct Hold {
     records: u64,
     until: Instant,
-    /// Whether a write is actually being delayed.
+    /// Whether a write is already waiting because of this hold. Only then is a timer needed.
     is_felt: bool,
 }
 
@@ -148,7 +154,7 @@ mod tests {
         }
     }
 
-    /// Failed predictions must cost little throughput, whatever the clients' timing.
+    /// Holding a batch for writes that do not arrive in time must cost little throughput, whatever the clients' timing.
     #[test]
     fn nobody_writes_much_less_than_without() {
         let end = Instant(2_000_000);
@@ -156,7 +162,7 @@ mod tests {
             for third in [None, Some(130), Some(170)] {
                 let turnarounds: Vec<_> = [140, other].into_iter().chain(third).collect();
                 let (with, _) = run(&mut Gathering::default(), &turnarounds, end);
-                // Never delays a batch.
+                // The baseline for comparison, which never delays a batch.
                 let mut never = Gathering { skip: u32::MAX, ..Gathering::default() };
                 let (without, _) = run(&mut never, &turnarounds, end);
                 assert!(with * 100 >= without * 97, "{turnarounds:?}: {with} writes, {without} without holding");

@@ -69,7 +69,7 @@ impl Standalone {
                     return;
                 }
                 if connect.session != SessionId::NONE && connect.password.is_some() {
-                    // Update the key first, or the client's password may not match the key state in the tree.
+                    // Update the session key first, because the password check must match the key state in the tree.
                     let Ok(()) = self.update_key(core);
                 }
                 primary::handle_connect(self, core, connect);
@@ -81,7 +81,7 @@ impl Standalone {
     }
 
     pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
-        // Do not close before the `closeSession` response, which may wait for the disk.
+        // Keep the connection open until its `closeSession` is answered. That response may wait for the disk.
         clients::touch(core, connection, session, at, || self.endings.owes(session, connection));
     }
 
@@ -132,7 +132,7 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // Without key support, clients get Apache's passwords. Withdraw the key, or the next start may use it again.
+        // This server gives clients Apache's passwords. Withdraw the tree's key, or a later start may use it again.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

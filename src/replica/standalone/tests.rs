@@ -355,7 +355,8 @@ fn writes_of_any_length_are_never_given_to_a_log_without_room_for_them() {
     assert!(left_min < 4096, "at least {left_min} bytes were left over each time");
 }
 
-/// With 90 MB free, the log cannot allocate another segment, but can use all of the current one.
+/// A disk that has no space for another segment (for example, with 90 MB free) still accepts writes into the current
+/// segment. The log counts as exhausted only when a write no longer fits there.
 #[test]
 fn a_disk_is_called_full_when_writes_are_refused() {
     let mut replica = replica();

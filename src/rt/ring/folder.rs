@@ -124,8 +124,8 @@ impl LockedFolder {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
         fs::create_dir_all(folder).map_err(failed("creating it"))?;
-        // The folder's own entry must be durable too. Skip a parent that is unreadable, is read-only or does not
-        // support syncs.
+        // Sync the parent directory, so that the folder itself survives a power failure. Skip the sync if the parent is
+        // unreadable, is read-only or does not support syncs.
         let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
         match File::open(parent).map(|parent| parent.sync_all()) {
             Ok(Err(error)) if !matches!(error.kind(), InvalidInput | ReadOnlyFilesystem | Unsupported) => {
@@ -187,11 +187,12 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// Drops a file from the page cache, so that the next read comes from the device. After a failed sync, the page cache
-/// keeps the written data and marks it clean, although it is not on disk. The next process would read and trust that
-/// data. Its own sync would skip the clean pages, so a power failure would lose them.
+/// Drops a file from the page cache, so that the next read comes from the device. This matters after a failed sync: the
+/// kernel then keeps the written pages and marks them clean, although they are not on disk. A restarted server would
+/// read and trust these pages. Its own sync would skip them because they are clean, so a power failure would lose the
+/// data.
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {
-    // Unsynced data from a killed process is valid, so save it first.
+    // A killed server may have left valid data that is not synced yet. Sync it before dropping the cache.
     file.sync_data()?;
     // SAFETY: takes no pointer, and the descriptor is open. File systems that ignore the advice (tmpfs) have no device.
     unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
@@ -270,8 +271,8 @@ fn lock_folder(folder: &Path) -> Result<File, OpenError> {
         }
         Err(fs::TryLockError::Error(error)) => return Err(failed(error)),
     }
-    // The process id is only for a second server's error message; the kernel holds the lock until the process exits.
-    // Ignore errors, because a full disk must not keep the server from serving reads.
+    // Write the process id, which only serves a second server's error message. The kernel holds the lock itself until
+    // the process exits. Ignore errors, because a full disk must not keep the server from serving reads.
     let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
     Ok(lock)
 }

@@ -312,7 +312,7 @@ fn no_room_is_told_from_other_failures() {
     }
     let error = disk_error("write", "log", 4096, &io::Error::from_raw_os_error(libc::EIO)).to_string();
     assert!(error.contains("log") && error.contains("4096"), "{error}");
-    // The error of a ring whose worker threads cannot be started.
+    // io_uring reports ECANCELED if it cannot start its worker threads.
     let error = disk_error("sync", "log", 0, &io::Error::from_raw_os_error(libc::ECANCELED)).to_string();
     assert!(error.contains("limits of threads"), "{error}");
 }

@@ -1,4 +1,5 @@
-//! The lines for the admin commands `snapshot` and `restore`, which read or replace the tree regardless of its ACLs.
+//! Audit records for the admin commands `snapshot` and `restore`, which read or replace the tree regardless of its
+//! ACLs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub struct AdminRecorder {
 }
 
 impl AdminRecorder {
-    /// For a request from `address` that has presented `identities`.
+    /// Creates the recorder for a request that came from `address` and presented `identities`.
     pub fn new(queue: Option<Arc<Queue>>, command: &'static str, address: IpAddr, identities: &[Id<'_>]) -> Self {
         let ip = auth::ip_identity(address);
         let names = identities.iter().filter(|id| id.scheme != "ip").filter_map(user_name);
@@ -30,7 +31,8 @@ impl AdminRecorder {
         Self { queue, command, client: Arc::new(client) }
     }
 
-    /// Records the start of a command that can take effect even if the process ends before its result.
+    /// Records that the command has started. This is for a command that can take effect even if the process exits
+    /// before the result is recorded.
     pub fn invoked(&self) {
         self.record(Outcome::Invoked);
     }

@@ -1,8 +1,9 @@
 //! The user names of each connection (Apache's `AuthUtil.getUsers`).
 //!
-//! A connection may have 128 KiB of identities. Repeating them in every line would let tiny requests fill the disk.
-//! Cutting the list would let a client hide its real name among others. So lines have a short list, and each further
-//! name appears once, in the first line after the client has added it.
+//! A connection may have 128 KiB of identities. Repeating them in every audit line would let tiny requests fill the
+//! disk. Simply truncating the list would let a client hide its real name after many other names. So every line repeats
+//! only a short list of names. A name that does not fit into that list is logged once, in the first line after the
+//! client has added it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,22 +26,22 @@ pub(super) struct Clients(HashMap<(u8, u32), Known>);
 
 struct Known {
     connection: ConnectionId,
-    /// Each of these has appeared in a line.
+    /// The identities that have already appeared in an audit line for this connection.
     identities: Arc<[Id<'static>]>,
     client: Arc<Client>,
 }
 
 /// The sender of a request.
 pub(super) struct Sender {
-    /// For the request's first line.
+    /// The client as the request's first line shows it, including all names that were not logged before.
     pub(super) first: Arc<Client>,
-    /// For the further lines of a `multi`.
+    /// The client as the further lines of a `multi` show it, with the short list of names.
     pub(super) further: Arc<Client>,
 }
 
 impl Sender {
-    /// The sender of a request that may produce no line. It does not mark new names as logged, or they might never
-    /// appear in the log.
+    /// Describes the sender of a request that may produce no audit line. The client's new names are not marked as
+    /// logged, because they could then be missing from the log forever.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }
@@ -51,7 +52,7 @@ impl Sender {
 }
 
 impl Clients {
-    /// The sender of a request that will have at least one line.
+    /// Describes the sender of a request that will produce at least one audit line.
     pub(super) fn sender(&mut self, write: &Write) -> Sender {
         let Write { connection, identities, .. } = write;
         let slot = (connection.shard, connection.slot);
@@ -87,9 +88,9 @@ fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client>
 
 pub(super) fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
     let name = match &*id.scheme {
-        // The super user also has the identity that it authenticated with, and that one is listed.
+        // Omit `super`: the line already lists the identity with which the super user authenticated.
         "super" => return None,
-        // The rest is the hash of the password.
+        // Log only the user name. The part after the colon is the hash of the password.
         "digest" => id.id.split(':').next()?,
         _ => &id.id,
     };

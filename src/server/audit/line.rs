@@ -12,7 +12,8 @@ use crate::pipeline::{CONFIG_PATH, auth};
 use crate::wire::acl::{AclList, Perms};
 use crate::wire::create_mode::CreateMode;
 
-/// An escape is six times as long as its character. Beyond this many in one value, each such character becomes `?`.
+/// Maximum number of escaped characters in one value. Further special characters are written as `?`, because an escape
+/// sequence can be six times as long as its character.
 const ESCAPES_MAX: usize = 32;
 
 /// The letters of the permissions, in Apache's order.
@@ -85,7 +86,7 @@ impl Format {
         }
         let mut escapes = 0;
         for letter in value.chars() {
-            // Some readers split lines at U+2028 and U+2029. U+FFFD stands for a byte that was not UTF-8.
+            // Also escape U+2028 and U+2029, where some tools split lines, and U+FFFD, which replaces invalid UTF-8.
             let is_special = letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}' | '\u{fffd}');
             escapes += usize::from(is_special);
             match letter {

@@ -6,8 +6,9 @@
 //!                └─ once per turn ▶ queue ─────────────────▶ writer ▶ file or standard output
 //! ```
 //!
-//! The recorder runs beside the replica, not on the shards. There it sees all writes in one order, including those
-//! whose clients have disconnected. It never waits for the output: the queue drops and counts records instead.
+//! The recorder runs in the replica's event loop, not on the shards. There it sees all writes in one order, including
+//! those whose clients have disconnected. The recorder never waits for the output. If the output is too slow, the queue
+//! drops records and counts them.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -20,7 +20,8 @@ use crate::wire::op::OpCode;
 /// A connection's requests are abandoned if none of them is answered for this long.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Beyond this size, the connections with the most pending bytes have their requests abandoned.
+/// Maximum total size of the pending requests. Beyond it, the requests of the connections with the most pending bytes
+/// are abandoned.
 pub(super) const BYTES_MAX: usize = 128 << 20;
 
 /// A request that the replica has received.
@@ -61,8 +62,8 @@ impl Request {
 
 /// The unanswered requests of one connection.
 struct Backlog {
-    /// The number of abandoned requests before `requests`. Clients can repeat an xid, so a late response could
-    /// otherwise be taken for the result of a later request.
+    /// The number of abandoned requests that came before `requests`. It is needed to recognize their late responses.
+    /// Clients can repeat an xid, so such a response could otherwise be mistaken for the result of a later request.
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
@@ -111,14 +112,16 @@ impl Pending {
         self.abandon(now, |_| true)
     }
 
-    /// Abandons the requests that have waited too long, and forgets connections that stayed silent after that.
+    /// Abandons the requests that have waited too long. Also removes the entries of connections that have no pending
+    /// requests left and have made no progress for the same time.
     pub(super) fn abandon_overdue(&mut self, now: Instant) -> Vec<Audited> {
         let is_overdue = |backlog: &Backlog| now.since(backlog.since) >= PATIENCE;
         self.backlogs.retain(|_, backlog| !backlog.requests.is_empty() || !is_overdue(backlog));
         self.abandon(now, is_overdue)
     }
 
-    /// Enforces [`BYTES_MAX`]. It frees at least half of the bytes at once, so that it rarely visits all connections.
+    /// Abandons requests if their total size exceeds [`BYTES_MAX`]. This has to visit all connections, so it frees at
+    /// least half of the bytes at once and is then not needed again soon.
     pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
         if self.bytes <= BYTES_MAX {
             return Vec::new();

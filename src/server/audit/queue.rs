@@ -27,17 +27,17 @@ struct State {
     phase: Phase,
     batch: Batch,
     counts: Counts,
-    /// The writer waits for records, so the next one must wake it.
+    /// Whether the writer is waiting for records. If so, adding a record must wake it.
     is_writer_idle: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Phase {
-    /// Records are held back, because `serverStart` comes first.
+    /// The writer gets no records yet, because `serverStart` must be the first line.
     #[default]
     Starting,
     Open,
-    /// The queue has its last record.
+    /// The last record has been added.
     Closed,
     /// The writer has finished.
     Flushed,
@@ -58,7 +58,7 @@ pub(super) struct Batch {
     /// The number of records that did not fit.
     pub(super) dropped: u64,
     bytes: usize,
-    /// The server's own records count as one address.
+    /// Bytes of records by client address. The server's own records share the key `None`.
     by_network: HashMap<Option<IpAddr>, usize>,
     by_session: HashMap<SessionId, usize>,
 }
@@ -91,7 +91,8 @@ impl Batch {
     }
 }
 
-/// An IPv6 host can use any address of its /64 network.
+/// The key under which an address is counted. An IPv6 host can use any address of its /64 network, so that whole
+/// network counts as one address.
 fn network_of(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => address,

@@ -29,7 +29,7 @@ impl Record {
 #[derive(Debug)]
 pub(super) enum Actor {
     Client(Arc<Client>),
-    /// The server, while it ends this session.
+    /// The server, when it deletes the ephemeral znodes of this ended session.
     SessionEnd(SessionId),
     Server,
 }
@@ -54,7 +54,7 @@ pub(super) enum Operation {
     Delete(Option<Box<str>>),
     SetData(Option<Box<str>>),
     SetAcl(Option<(Box<str>, AclList<'static>)>),
-    /// A failed `multi`. A successful one appears as its parts.
+    /// A failed `multi`. A successful `multi` is logged as its individual operations instead.
     Multi,
     Reconfig,
     EphemeralDeletion(Box<str>),

@@ -33,7 +33,8 @@ pub(in crate::server) struct Recorder {
     pending: Pending,
     /// The records of this turn, in order.
     records: Vec<Record>,
-    /// The records of one segment, each with its transaction. Empty between segments.
+    /// The records for one segment of a published batch, each with the zxid by which it is then sorted. Empty between
+    /// segments.
     unsorted: Vec<(Zxid, Record)>,
     /// When this turn began.
     now: Now,
@@ -131,7 +132,8 @@ impl Recorder {
         }
     }
 
-    /// The writer cannot report this, because it may be blocked.
+    /// Logs a warning if more records were dropped since the last warning. The writer thread cannot do this, because it
+    /// may be blocked on its output.
     fn warn_of_drops(&mut self) {
         let total = self.queue.counts().dropped;
         if std::mem::replace(&mut self.warned_of, total) != total {

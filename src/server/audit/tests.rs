@@ -169,7 +169,7 @@ fn each_name_of_a_long_list_appears_once() {
     for letter in ["a", "b"] {
         identities.push(Id::new("digest", name(letter) + ":hash"));
         rig.identities = identities.clone().into();
-        // This request has no line, so it must not count as the name's appearance.
+        // An empty `multi` produces no audit line, so the new name must not be marked as logged yet.
         rig.send(CONNECTION, OpCode::MULTI, empty_multi.clone());
         rig.delete(CONNECTION, "/");
         rig.delete(CONNECTION, "/");

@@ -15,7 +15,8 @@ use super::record::{Actor, Operation, Outcome, Record};
 use crate::rt::log_file::{self, Rotation};
 use crate::rt::{clock, limits, process};
 
-/// The pause between two batches. Under load the writer is never idle, so the replica does not pay for waking it.
+/// The writer's pause between two batches. Under load, new records arrive during the pause, so the writer never waits
+/// on the queue. That saves the replica the cost of waking it.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The pause before a failed write is retried.
@@ -164,7 +165,7 @@ impl Writer {
         while !rest.is_empty() {
             match self.output.write(rest) {
                 Ok(written) => rest = &rest[written..],
-                // The parent process may have made standard output non-blocking.
+                // Not a failure: the parent process may have made standard output non-blocking.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(PAUSE),
                 Err(error) => {
                     if !std::mem::replace(&mut has_failed, true) {

@@ -77,7 +77,7 @@ impl<T> Builder<T> {
             member_count,
             port: 0,
             tick_time: Duration::from_secs(2),
-            // The server raises this to the shortest length that fits its records.
+            // The server raises 0 to the shortest segment length that fits its records.
             segment_len: 0,
             timeout: Duration::from_secs(30),
             product: PhantomData,
@@ -105,8 +105,8 @@ impl<T> Builder<T> {
         self
     }
 
-    /// Sets the size of each log file in bytes (`preAllocSize`). An empty server preallocates up to two. The default
-    /// and minimum is about 8 MiB, and the maximum is 1 GiB. Sizes outside this range are clamped.
+    /// Sets the size of each log file in bytes (`preAllocSize`). Even a server without data preallocates up to two such
+    /// files. The default and minimum is about 8 MiB, and the maximum is 1 GiB. Sizes outside this range are clamped.
     pub fn log_segment_size(mut self, bytes: u64) -> Self {
         self.segment_len = bytes;
         self

@@ -88,7 +88,7 @@ impl Group {
     /// Starts a server unless it is running.
     pub(super) fn start(&self, index: usize) -> Result<(), Error> {
         let node = &self.nodes[index];
-        // A server that has failed needs a restart. It has logged the cause.
+        // Clean up a failed server so that it restarts below. Ignore its error, which is already logged.
         drop(node.check_not_failed());
         let mut running = node.running();
         if running.is_none() {
@@ -122,7 +122,7 @@ impl Group {
     /// Waits for a leader and returns its index. A standalone server is its own leader.
     pub(super) fn leader(&self, timeout: Duration) -> Result<usize, Error> {
         let is_leading = |node: &Node| matches!(node.mode().as_deref(), Some("leader" | "standalone"));
-        // A leader that has lost its quorum still reports itself as leader for a moment.
+        // Also check the quorum: a leader that has lost it still reports itself as leader for a moment.
         self.wait_for(timeout, || self.nodes.iter().position(is_leading).filter(|_| self.has_quorum()))
     }
 

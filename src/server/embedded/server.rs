@@ -98,14 +98,15 @@ impl ZookeeperServer {
 
 /// # Operations on znodes
 ///
-/// A write is durable when its call returns, in an ensemble on a majority of the members. Each operation waits for a
-/// leader if there is none, and can fail with [`ErrorKind::NoLeader`], [`ErrorKind::NotRunning`] or
-/// [`ErrorKind::Connection`]. For watches, ephemeral znodes, ACLs and transactions, use a [`client`](Self::client).
+/// A write is durable when its call returns. In an ensemble, it is then durable on a majority of the members. Each
+/// operation waits for a leader if there is none, and can fail with [`ErrorKind::NoLeader`], [`ErrorKind::NotRunning`]
+/// or [`ErrorKind::Connection`]. For watches, ephemeral znodes, ACLs and transactions, use a [`client`](Self::client).
 impl ZookeeperServer {
     /// Creates a persistent znode with an open ACL. Its version is `new_version`, which may be 0 to 1000.
     ///
-    /// Network clients always create version 0. For a higher version, this method adds that many `setData` operations
-    /// to the same transaction. No reader sees the lower versions, but a persistent watch fires for each of them.
+    /// The ZooKeeper protocol always creates a znode with version 0. To reach a higher version, this method adds one
+    /// `setData` operation per version to the same transaction. No reader sees the lower versions, but a persistent
+    /// watch fires for each of them.
     ///
     /// # Errors
     /// [`ErrorKind::NodeExists`], [`ErrorKind::NoParent`] or [`ErrorKind::InvalidArgument`].
@@ -145,7 +146,7 @@ impl ZookeeperServer {
     pub fn set(&self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
         let (data, failed) = (data.as_ref(), |kind| Error::new("set", path, kind));
         if new_version == 0 {
-            // The expected version would be -1, which means "any version" in the protocol.
+            // The request would carry the expected version -1, which means "any version" in the protocol.
             return Err(failed(ErrorKind::BadVersion));
         }
         check_size(path, data, 1).map_err(failed)?;

@@ -27,13 +27,13 @@ fn start_with(server: &ZookeeperServer, hosting: Hosting, change: impl FnOnce(&m
 
 /// After a server thread panics, the next call reports it at once, and a restart recovers all acknowledged writes.
 fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -> T) {
-    // An embedded replica runs on the shard's thread.
+    // An embedded replica runs on the first shard's thread, so its panic is reported under that name.
     for (hosting, part) in [(Hosting::Dedicated, part), (Hosting::Embedded, &part.replace("replica", "shard-0"))] {
         let server = ZookeeperServer::builder().temporary().start().expect("starts");
         server.create("/before", b"kept", 0).expect("made");
         server.stop();
         start_with(&server, hosting, &options);
-        // This opens the only connection, which gets slot 0 in its first generation.
+        // This opens the only connection, so tests know its id: slot 0, first generation.
         server.get("/before").expect("there");
         let _cause = panic(&server.node().running().as_ref().expect("runs").server);
         let begin = clock::now();

@@ -55,7 +55,8 @@ impl Inspector {
     /// Serves a nonblocking stream socket like a client that connected from `peer` and proved `identities`. The limits
     /// on connections do not apply, so the caller must limit their number.
     ///
-    /// The shard that serves it also answers [`Inspector::gather`], so a later query sees its writes.
+    /// The connection is served by the shard that also answers [`Inspector::gather`]. So a later query sees the writes
+    /// made through this connection.
     ///
     /// # Errors
     /// If the server is stopping, or if the shard's inbox is full.

@@ -34,7 +34,8 @@ pub(super) struct Meters {
     /// The replica's totals at the end of the last turn.
     before: WorkDone,
     turn: Turn,
-    /// The values that `srst` has removed from all threads. Prometheus's counters still include them.
+    /// The sum of the values that `srst` has cleared on all threads. It is kept because Prometheus's counters must not
+    /// decrease.
     before_reset: Option<Arc<Recorded>>,
 }
 
@@ -120,7 +121,7 @@ impl Meters {
     }
 }
 
-/// Records an equal share of `took` for each of `count` transactions.
+/// Divides `took` equally among `count` transactions, and records one sample for each.
 fn share(figures: &mut Figures, measure: Measure, took: Duration, count: u64) {
     if let Some(each) = (took.as_micros() as u64 + count / 2).checked_div(count) {
         figures.record_n(measure, each, count);

@@ -7,9 +7,9 @@
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;
 
-/// Maximum total of bytes queued for all servers outside the configuration. By default the leader's in-memory history
-/// has the same size. So when a server is disconnected at this limit, the history usually still has the transactions
-/// that it missed, and it can resume with a DIFF.
+/// Maximum total of bytes queued for all servers outside the configuration. By default, the leader's in-memory history
+/// of transactions has the same size. A server that is disconnected at this limit can therefore usually catch up with a
+/// DIFF, because the history still has the transactions that it missed.
 pub(super) const STRANGERS_BYTES_MAX: usize = 64 << 20;
 
 /// The size of one learner's send queue.

@@ -1,8 +1,9 @@
 //! This server's connection to its leader.
 //!
-//! As in `Learner.connectToLeader`, the leader's addresses are tried with pauses until one connects or the time budget
-//! ends. A new leader may need a moment to open its port, so a refused connection is retried. The first pauses are
-//! shorter than Apache's, because no clients are served meanwhile. The dial fails after five full-length pauses.
+//! As in `Learner.connectToLeader`, the leader's addresses are tried until one connects or the time budget ends. A new
+//! leader may need a moment to open its port, so a refused connection is retried after a pause. The first pauses are
+//! shorter than Apache's, because this server serves no clients until it is connected. The pauses then double up to the
+//! configured delay, and the attempt fails after five pauses of that length.
 //!
 //! A connection attempt (dial) that was canceled or replaced produces no more events.
 
@@ -24,10 +25,10 @@ use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 
-/// Number of full-length pauses before the dial fails.
+/// How many pauses of the full configured length (`dial_pause`) are made before connecting to the leader fails.
 const WHOLE_PAUSES: u32 = 5;
 
-/// The first pause. It doubles up to the full length.
+/// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// How often a throttled reader checks whether it is still throttled.
@@ -182,7 +183,7 @@ impl Leader {
                 if left.is_zero() || !self.is_current(id) {
                     return Err(last.unwrap_or_else(|| io::ErrorKind::TimedOut.into()));
                 }
-                // An unresponsive address must leave time for the others.
+                // Limit the time per address, so that an unresponsive one leaves time for the others.
                 let share = if member.addresses.len() > 1 { left.min(self.options.connect_timeout) } else { left };
                 match address::connect(&self.resolver, &address.quorum, share).await {
                     Ok(stream) => return Ok(stream),

@@ -120,7 +120,7 @@ impl Links {
             match listener.accept().await {
                 Ok(accepted) => {
                     self.opened(Rc::new(Stream::adopt(accepted)));
-                    // Wait for the replica. It limits the number of links, because it knows which ones can be closed.
+                    // Wait until the replica has seen this link: it limits the number of links by closing some.
                     self.events.taken().await;
                 }
                 Err(error) => {

@@ -55,7 +55,8 @@ use votes::Votes;
 /// Delay between two attempts to open the election port.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// Timeout for resolving a member's addresses. A learner that claims the member's id waits for the result.
+/// Timeout for resolving a member's addresses. It also bounds the delay for a learner that connects with this member's
+/// id, because that learner waits for the result.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
 /// All connections to the other servers.

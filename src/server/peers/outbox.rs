@@ -169,7 +169,7 @@ impl Outbox {
                 Ok(written) => written,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
                 Err(_) => {
-                    // The reader also sees the error and reports it.
+                    // No need to report the error: the reader task also sees it and reports it.
                     self.cut();
                     return;
                 }
@@ -244,7 +244,7 @@ impl Outbox {
             match start() {
                 Ok(Some(stream)) => break stream,
                 Ok(None) => {
-                    // Report progress, so that the learner does not time out: it did not cause this delay.
+                    // No stream is free, which is not the learner's fault. Report progress to avoid its timeout.
                     self.tell_progress(told, false);
                     sleep(START_PAUSE).await;
                 }
@@ -271,7 +271,7 @@ impl Outbox {
                     self.tell_progress(told, false);
                 }
             }
-            // The writes may not have blocked, so let votes and other learners run.
+            // If no write blocked, this task has not yielded yet. Let votes and other learners run.
             yield_now().await;
         }
         Err(ErrorKind::ConnectionAborted.into())

@@ -258,7 +258,7 @@ fn the_larger_id_makes_the_connection() {
         other.send(b"hello").await;
         assert_eq!(server.notification().await, (2, b"hello".to_vec()));
 
-        // The peer has restarted unnoticed. The old connection ends, and this server connects again.
+        // The peer dials again, as after an unnoticed restart. This server closes the old connection and redials.
         let mut other = other;
         server.notify(2, b"mine");
         assert_eq!(other.vote().await.as_deref(), Some(&b"mine"[..]));
@@ -658,7 +658,7 @@ fn learners_without_a_vote_share_what_may_be_queued() {
             learners.push(connect(port).await);
             links.push(server.opened().await);
         }
-        // Each size exceeds the kernel's socket buffers.
+        // Each size exceeds the kernel's socket buffers, so data stays in the send queues.
         for (link, bytes) in links.iter().zip([40 << 20, 50 << 20, 60 << 20]) {
             server.peers.to_link(*link, vec![0; bytes]);
         }

@@ -53,8 +53,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// connection that it is opening.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum number of concurrent dials per server. A second dial starts if the server turns out to be reachable while
-/// the first dial is still pending.
+/// Maximum number of concurrent connection attempts (dials) to one server. A second dial starts if the server turns out
+/// to be reachable while the first dial is still pending.
 const DIALS_MAX: usize = 2;
 
 /// Connections to the election port that may wait to be accepted.
@@ -93,7 +93,7 @@ struct Peer {
     unsent: Option<Arc<[u8]>>,
     last_sent: Option<Arc<[u8]>>,
     connection: Option<Rc<Connection>>,
-    /// The task that dials, if there is one.
+    /// The signal that wakes the task that dials this server, if such a task is running.
     dialler: Option<Rc<Signal>>,
     /// Tracks the running dials: each holds a reference to this signal and sets it when it ends. A plain counter would
     /// not work. If a server is removed and added again, the dials from before the removal must not count in its new
@@ -102,8 +102,8 @@ struct Peer {
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// Only for a server outside the configuration: the number of its connection, which shows which of these servers is
-    /// the oldest.
+    /// The sequence number of the peer's connection. It is only used for servers outside the configuration, to find the
+    /// oldest one when one must be evicted.
     came: u64,
 }
 
@@ -176,7 +176,7 @@ impl Votes {
             if self.view.is_member(*id) {
                 return true;
             }
-            // A removed server may ask for the leader while it is connected, but it is no longer dialed.
+            // Stop dialing a removed server. Keep its entry while it is connected: it may ask for the leader.
             (peer.unsent, peer.last_sent) = (None, None);
             peer.connection.is_some()
         });
@@ -195,7 +195,7 @@ impl Votes {
         loop {
             let found = self.find_ports(&binds).await;
             if *self.binds.borrow() != binds {
-                // A newer configuration has started its own task.
+                // The addresses have changed again, and a newer task is opening them.
                 return;
             }
             match found {
@@ -310,7 +310,7 @@ impl Votes {
                 Some(Err(error)) => {
                     self.tell_unreachable(to, &error);
                     if !self.is_member(to) {
-                        // Free the entry, so that a reachable server can use it.
+                        // Forget this unreachable non-member: entries for non-members are limited.
                         self.peers.borrow_mut().remove(&to);
                         return;
                     }
@@ -467,7 +467,7 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // There is no vote to send, but the peer needs the connection for its own votes.
+            // Queue an empty vote so that the dial happens: the peer needs the connection for its own votes.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {
@@ -664,7 +664,7 @@ impl PeerOptions {
         let mut room = HELLO_ADDRESSES_MAX;
         let fitting =
             addresses.map(|address| (address.election.java_host(), address.election.port)).take_while(|(host, _)| {
-                // Add room for the brackets, colon, port and separator.
+                // The 9 extra bytes are for the brackets, colon, port and separator.
                 room = room.saturating_sub(host.len() + 9);
                 room > 0
             });

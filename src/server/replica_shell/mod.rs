@@ -120,7 +120,7 @@ struct Shell {
     /// The interval between the log's ticks, and the time of the next tick.
     log_tick: Duration,
     next_log_tick: Instant,
-    /// The role that health checks see, and when to refresh their view.
+    /// The role that was last published for health checks, and when the replica's condition is next published.
     published: (Standing, Instant),
     /// The replica gets no tick before this instant.
     quiet_until: Instant,
@@ -178,7 +178,7 @@ impl Shell {
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
         let peers = self.output.peers.as_ref();
-        // Only a tick fires a member's timers. Ignore them while ticks are suppressed, or this loop would spin.
+        // A member's timers fire only on a tick. While ticks are suppressed, waking for a timer would spin this loop.
         let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
@@ -186,7 +186,7 @@ impl Shell {
         if let Some(meters) = &mut self.output.meters {
             meters.end_turn(&self.replica, peers, self.woken, done);
         }
-        // Yield now and then: the log and a shard that shares this task can keep the task busy without a pause.
+        // Yield now and then: the log thread and a shard on this task can supply so much work that it never waits.
         let gave_way = self.shift.worked(done.since(self.woken)).await;
         let mut has_waited = false;
         let arrived = poll_fn(|cx| {

@@ -23,10 +23,11 @@ use crate::storage::core::Command;
 use crate::time::Instant;
 use crate::tree::Version;
 
-/// The receivers of the replica's actions. Send errors are ignored: a receiver that has exited stops the server itself.
+/// The receivers of the replica's actions. Send errors are ignored: a send fails only if the receiving thread has
+/// exited, and that exit already stops the server.
 pub(super) struct Output {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
-    /// Shards that were sent a message without a wake-up, because none of their clients waits for it.
+    /// Shards that were sent a message but not woken yet, because none of their clients is waiting for that message.
     pub(super) to_wake: Vec<usize>,
     pub(super) log: Sender<LogCommand>,
     pub(super) watch: Stopwatch,
@@ -101,12 +102,12 @@ impl Output {
             peers.flush();
             peers.limit_queues(|link| replica.learner_rank(link));
         }
-        // Wake these shards after those with waiting clients.
+        // Wake the remaining shards last, because none of their clients is waiting.
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 
-    /// Prepares a message for a shard. Adds the shell's metrics to the answer for a four-letter command. If the message
-    /// carries a new version of the tree, announces that version before the shard receives it.
+    /// Prepares a message for a shard. If the message answers a four-letter command, adds this event loop's metrics to
+    /// it. If the message carries a new version of the tree, publishes that version's zxid to all shards first.
     fn prepare_for_shard(&mut self, shard: usize, message: &mut ToShard) {
         match message {
             ToShard::Answer(ask, gathered) => {

@@ -34,7 +34,8 @@ pub(super) struct Stopwatch {
     unavailable_since: Option<Instant>,
     /// When the leader was elected, until this server serves clients under it.
     elected_at: Option<Instant>,
-    /// Election times that are held until the role is known, because observers do not report them.
+    /// Election durations that are not reported yet. They wait until the server's new role is known, because an
+    /// observer does not report election times.
     elections: Distribution,
     /// The last transaction that is durable.
     durable: Zxid,

@@ -6,10 +6,10 @@
 use crate::tree::{AHEAD_MAX, View};
 use crate::wire::jute::Reader;
 
-/// Smaller trees fit in the caches. Prefetching multiplies read throughput by 1.1 with 30,000 znodes, by 1.6 with a
-/// million, and by 2 with 5 million.
+/// The minimum tree size for prefetching, because smaller trees fit in the CPU caches anyway. Prefetching multiplies
+/// read throughput by 1.1 with 30,000 znodes, by 1.6 with a million, and by 2 with 5 million.
 const ZNODES_MIN: usize = 20_000;
-/// Longer strings are not worth hashing and are probably not paths.
+/// The longest path that is prefetched. Longer strings are not worth hashing and are probably not paths.
 const PATH_LEN_MAX: usize = 1024;
 
 /// Prefetches for the complete frames at the start of `bytes`, if there are at least two. Returns the number of bytes
@@ -34,8 +34,8 @@ pub(super) fn look_ahead(view: &View, bytes: &[u8]) -> usize {
     taken
 }
 
-/// Returns the path and the frame length of the first request. The path is a guess: nearly all requests begin with one.
-/// For any other request, the returned bytes match no znode.
+/// Returns the path and the frame length of the first request. The request is not decoded: this assumes that its body
+/// begins with a path, as nearly all do. A wrong guess is harmless, because the returned bytes then match no znode.
 fn first_path(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let mut reader = Reader::new(bytes);
     let len = usize::try_from(reader.i32().ok()?).ok()?;

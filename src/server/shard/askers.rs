@@ -1,7 +1,8 @@
 //! Connections that wait for the output of expensive four-letter commands.
 //!
 //! Such a command can take milliseconds, and many clients may send it at once. So each command has at most one run in
-//! progress. Requests that arrive during a run share the next run, so the output is never older than the request.
+//! progress. Requests that arrive during a run wait and then share the output of the next run. This way a client never
+//! gets data from before its request.
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,8 @@
 //! [`QUEUE_PAUSE_BYTES`] bytes or [`WAITING_READS_MAX`] reads. It closes the connection at [`OUT_MAX_BYTES`] of unsent
 //! output. Only watch events and the responses to queued reads can reach that limit.
 //!
-//! **Slow readers.** [`BackPressure`] decides when the requests of a client that does not read its responses pause.
+//! **Slow readers.** If a client does not read its responses, [`BackPressure`] decides when the shard stops executing
+//! its requests.
 //!
 //! The [`Load`] bounds all connections of a shard together. If too many requests wait for the disk, the shard stops
 //! reading from connections that would add more. Reads that can be answered at once continue. If unsent responses and
@@ -163,7 +164,7 @@ pub(super) struct Connection {
     pub(super) stage: Stage,
     pub(super) session: SessionId,
     pub(super) timeout_ms: i32,
-    /// Whether the client sent the read-only byte. If so, the response includes one.
+    /// Whether the connect request had the optional `readOnly` byte. If so, the connect response includes it too.
     pub(super) has_read_only: bool,
     pub(super) identities: Identities,
     /// Its SASL exchange, once it has begun.
@@ -188,7 +189,7 @@ pub(super) struct Connection {
     pub(super) waits_with_long_read: bool,
     /// This connection's contribution to [`Load::held`].
     held: usize,
-    /// The response bytes that the writer task has taken.
+    /// Bytes of responses that the writer task has taken from this connection and is still sending.
     pub(super) in_writer: usize,
     /// Bytes of requests that are incomplete, or that wait while the connection is paused.
     read_ahead: usize,
@@ -323,9 +324,9 @@ impl Connection {
         }
     }
 
-    /// Whether the client counts as alive while its request waits for the lease to be renewed. A client may wait for
-    /// the response before it pings again, so silence is tolerated for one session timeout. After that, the client must
-    /// send something. Otherwise a dead client would keep its session and its locks.
+    /// Whether the client counts as alive while its request waits for the server's lease to be renewed. A client may
+    /// send no ping until it gets the response, so its silence is tolerated for one session timeout. After that, the
+    /// client must send something. Otherwise a dead client would keep its session and its locks.
     pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
         self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
@@ -456,8 +457,8 @@ impl Connection {
         if let Some(tls) = &mut self.tls {
             tls.forget();
         }
-        // Stop counting the writer task's data now: the socket is shut down, so the task drops it as soon as it runs.
-        // Counting it until then would close other connections needlessly.
+        // Stop counting the writer task's data now. The socket is shut down, so the task drops the data when it next
+        // runs. Until then, the data could push the shard over its limit and close other connections.
         self.in_writer = 0;
         self.unfreed += self.read_ahead;
         self.load.unfreed.update(|bytes| bytes + self.read_ahead);

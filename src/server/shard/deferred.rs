@@ -26,11 +26,13 @@ const SLICE_BYTES: usize = 16 << 10;
 /// The approximate number of identities that a connection may look up in ACLs between two yields.
 const SLICE_LOOKUPS: usize = 64;
 
-/// The events of one burst. The block counts towards the shard's [`Load`] once, until the last watcher has copied it.
+/// The encoded events of one burst (a group of changes whose watches fire together). The block counts once towards the
+/// shard's [`Load`], however many watchers share it. It is freed when the last watcher has copied its events.
 #[derive(Debug)]
 pub(super) struct Block {
     frames: Vec<u8>,
-    /// Each event's place in `frames`, and its position in `acls` unless everyone may see it.
+    /// For each event: its byte range in `frames`, and the index of its ACL in `acls`. The index is `None` if everyone
+    /// may see the event.
     events: Vec<(Range<usize>, Option<usize>)>,
     acls: Vec<Arc<AclEntry>>,
     /// The size of `frames` and `events`.
@@ -58,7 +60,7 @@ impl Block {
         frames.shrink_to_fit();
         let own_bytes = frames.len() + size_of_val(events.as_slice());
         load.book(0, own_bytes);
-        // The block may outlive the tree's references to its ACLs, so they must count too.
+        // Count the ACLs too, because the block may keep them in memory after the tree has dropped them.
         let bytes = own_bytes + acls.iter().map(|acl| load.hold_acl(acl)).sum::<usize>();
         Rc::new(Self { frames, events, acls, own_bytes, bytes, load })
     }
@@ -161,8 +163,8 @@ impl Deferred {
         size_of::<Piece>()
     }
 
-    /// Copies the next slice to `ready` if it is empty. It stays empty if the client may see no event of the slice.
-    /// After the last piece, all remaining output is in `out`.
+    /// If `ready` is empty, copies the next slice of output into it. `ready` stays empty if the ACLs hide all events of
+    /// that slice from the client. Once the last piece has been handled, the connection's remaining output is in `out`.
     pub(super) fn advance(
         deferred: &mut Option<Box<Self>>,
         out: &mut Vec<u8>,
@@ -305,7 +307,7 @@ mod tests {
             Deferred::push(&mut deferred, &mut out, &Block::new(changes, load.clone()), Events::MAX);
             drain(deferred, out, identities)
         };
-        // Four checks fill a slice, whether they allow their events or not.
+        // With this many identities, four ACL checks use up a slice's lookups, whether they allow or deny.
         let identities: Vec<_> = (0..SLICE_LOOKUPS / 4).map(user).collect();
         let (sent, slices) = drained(&Vec::from_iter(&changes), &identities);
         assert!(sent == Vec::from_iter(changes[..identities.len()].iter().flat_map(frame)));

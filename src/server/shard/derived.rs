@@ -5,8 +5,8 @@ use crate::admin::figures::{Counter, Figures, Latency, Measure};
 use crate::latency::{Kind, Milestone, Stage};
 use crate::replica::message::{EnsembleReport, ReplicaReport, Standing};
 
-/// Computes the derived metrics from the merged `stats` of all threads. Every other metric is included with the value
-/// zero, because Apache also reports zero for metrics that belong to other roles.
+/// Computes the derived metrics from the merged `stats` of all threads. All other metrics are included with the value
+/// zero. This matches Apache, which reports zero for metrics that do not apply to the server's role.
 pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
     let mut figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
     let (reads, updates) = (stats.operations.of_kind(Kind::Read), stats.operations.of_kind(Kind::Update));

@@ -1,8 +1,9 @@
 //! Passes watch events to their watchers.
 //!
 //! Normally each change looks up its watchers and copies its event to each of them. But one batch can produce millions
-//! of copies. So once a turn exceeds its budget, the rest of the batch fires in [bursts](Burst), whose events are
-//! [shared](super::deferred). Each watcher then costs one step per burst, and copies its events later in its own task.
+//! of copies. So once a turn has done too much of this work, the remaining changes of the batch fire in groups, called
+//! [bursts](Burst). The events of a burst are encoded once and [shared](super::deferred) by its watchers. Each watcher
+//! then costs one step per burst, and copies its events later in its own task.
 
 use crate::admin::figures::{Counter, Measure};
 use crate::pipeline::{self, Hearers};
@@ -18,13 +19,15 @@ use super::{LENGTH_FIELD_LEN, State};
 /// Events are copied to each watcher until the turn has produced this many bytes. Copying this much takes about 3 ms.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
-/// Changes fire one by one until a turn has visited this many watches. A visit need not produce output.
+/// Changes fire one by one until a turn has visited this many watches, and in bursts after that. Visits have their own
+/// limit because they take time even if they produce no event.
 const STEPS_MAX: usize = 16 << 10;
 
 /// The size of an event's frame without its path.
 const EVENT_BYTES: usize = 32;
 
-/// A burst fires when its paths reach this size, because a watcher of one event keeps all of them in memory.
+/// A burst fires when the paths of its changes total this many bytes. The limit is needed because a watcher that waits
+/// for just one event keeps the whole burst in memory.
 const BURST_BYTES_MAX: usize = 256 << 10;
 
 /// The events of one batch. Some may be pending: call [`State::tell_pending`] before a response is added to a
@@ -45,7 +48,8 @@ struct Pending<'c> {
     /// The change of each event in `burst`.
     changes: Vec<&'c Change>,
     path_bytes: usize,
-    /// The size of the events that watchers have taken early, as copies.
+    /// Bytes of events that were copied to single watchers before their burst fired, because a response had to follow
+    /// them.
     taken_bytes: usize,
 }
 
@@ -89,7 +93,7 @@ impl State {
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
-        // Every watcher may have a response in this batch, so copying the burst for each of them is not bounded.
+        // Every watcher may have a response in this batch. To bound the copying, fire the whole burst at the limit.
         if pending.taken_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }
@@ -107,8 +111,8 @@ impl State {
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }
-        // If no other watcher gets any of a watcher's events, copy them. A reference would keep the whole block in
-        // memory.
+        // A watcher that shares none of its events with other watchers gets copies of them. A reference would keep the
+        // whole block in memory.
         let shared = fired.shared();
         for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
             positions(events).for_each(|at| self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers));

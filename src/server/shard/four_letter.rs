@@ -25,7 +25,8 @@ use super::gathering::{Gathering, ShardPart, mode};
 use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
-/// How many copies of a listing exist while it is formatted. Their total size has the same limit as unsent responses.
+/// How many copies of a list of watches exist while it is formatted. Together these copies must fit into the memory
+/// limit for unsent responses.
 const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.

@@ -94,7 +94,8 @@ impl Gathering {
         admin::answer(self.word, &self.finish().status)
     }
 
-    /// `srst` does not reset these, because Prometheus's counters must not decrease.
+    /// Adds the metrics of the HTTP interfaces to `mntr`. `srst` does not reset them, because Prometheus's counters
+    /// must not decrease.
     fn add_http_figures(&mut self) {
         if let Some(figures) = self.http_figures.as_ref().filter(|_| self.word == Word::Mntr) {
             self.status.monitor.figures.merge(&figures.lock().unwrap_or_else(PoisonError::into_inner));
@@ -221,7 +222,7 @@ pub(super) fn mode(standing: Standing) -> Mode {
         Standing::Leading => Mode::Leader,
         Standing::Following => Mode::Follower,
         Standing::Observing => Mode::Observer,
-        // During an election, the server answers no command that reports the mode.
+        // The mode for `Looking` is arbitrary: no command reports the mode during an election.
         Standing::ReadOnly | Standing::Looking => Mode::ReadOnly,
     }
 }

@@ -25,17 +25,19 @@ use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::socket::Stream;
 use crate::time::Instant;
 
-/// A client can be evicted once the server has waited this long for one message. Longer than any round trip.
+/// A client's handshake can be evicted once the server has waited this long for one of its messages. The value is
+/// longer than any network round trip.
 const MESSAGE_MAX: Duration = Duration::from_secs(1);
 
-/// Minimum time slice: less than a signature takes, but much more than buffering a partial message.
+/// Minimum time slice for handshake steps. It is shorter than computing a signature, so other tasks run after each
+/// signature. It is much longer than buffering a partial message, so many such cheap steps fit into one slice.
 const WORK_MIN: Duration = Duration::from_micros(200);
 
 /// Maximum time slice. It adds to the latency of all other tasks.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// All other tasks together get this many times as much time as the handshakes. If handshakes got a smaller share,
-/// clients that fail over to a busy shard would time out.
+/// The ratio of the time for all other tasks to the time for handshakes. If handshakes got a smaller share, clients
+/// that fail over to a busy shard would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]

@@ -40,7 +40,7 @@ impl Identities {
     /// # Errors
     /// If a limit would be exceeded. Nothing is added then.
     pub(super) fn add(&mut self, new: Vec<Id<'static>>) -> Result<(), TooMany> {
-        // Clients send the same credentials again and again.
+        // Clients often resend the same credentials. Known identities need no change and no limit check.
         if new.iter().all(|id| self.all.contains(id)) {
             return Ok(());
         }
@@ -85,7 +85,8 @@ mod tests {
         vec![Id::new("digest", format!("{user}:D/InIHSb7yEEbrWz8b9l71RjZJU="))]
     }
 
-    /// python-zk/kazoo#172: when one credential is rejected, the client reconnects and sends them all again.
+    /// The limit must allow this many credentials. If one is rejected, the client reconnects and sends them all again
+    /// (python-zk/kazoo#172).
     #[test]
     fn a_gateway_may_have_a_thousand_credentials() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);

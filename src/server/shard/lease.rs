@@ -55,8 +55,8 @@ impl State {
         }
     }
 
-    /// Accounts for this turn's responses, which are held until the lease is renewed. They count towards the memory
-    /// limit for unsent responses.
+    /// Counts this turn's responses towards the memory limit for unsent responses. They stay in memory because they
+    /// cannot be sent until the lease is renewed.
     pub(super) fn book_held_back(&mut self, options: &ShardOptions) {
         if self.turn.bytes == 0 {
             return;

@@ -20,7 +20,8 @@ pub(super) struct Load {
     /// Bytes of requests in the buffers of closed connections, until their tasks free them. They are not included in
     /// `held`.
     pub(super) unfreed: Cell<usize>,
-    /// The number of holders of each ACL that unsent events keep in memory, by the ACL's address.
+    /// For each ACL that unsent events keep in memory: the number of references to it. The key is the ACL's memory
+    /// address.
     acl_holders: RefCell<BTreeMap<usize, usize>>,
     held_max: usize,
     /// The sum of `held` over all shards, and its limit.
@@ -87,7 +88,7 @@ impl Load {
     /// Records that a connection's backlog changed from `before` to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
-        // The total may wrap around, but only briefly.
+        // A decrease is added as a wrapped number. The total itself may wrap around, but only briefly.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }

@@ -357,8 +357,8 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // `newest` can also decrease. Then no shard serves the version `goal` any longer, so wait for the lower
-            // zxid.
+            // `newest` can decrease during the wait. No shard serves the version `goal` after that, so it is enough to
+            // reach the lower zxid.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -625,7 +625,7 @@ impl State {
     /// Handles a session's move to another server.
     fn leave(&mut self, id: ConnectionId, now: Instant) {
         if self.is_silent {
-            // Held responses would reach the client long after its session has moved.
+            // The lease has expired. Drop the held responses, which would arrive long after the session moved.
             return self.close_at_once(id);
         }
         match self.connection(id) {
@@ -650,7 +650,7 @@ impl State {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // The session has ended, so responses that were held back must not be sent.
+        // Responses that wait for the lease must not be sent either, because the session has ended.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -680,10 +680,10 @@ impl State {
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage == Stage::Open {
                 if connection.waits_for_disk() || connection.is_alive_while_held(now) {
-                    // A slow disk, leader or quorum has paused reading, so the client's pings are still in the socket.
+                    // Count the client as alive: a slow disk, leader or quorum keeps its pings unread in the socket.
                     connection.heard = now;
                 } else if connection.back_pressure().has_unread_heartbeat(|| connection.has_unread_news()) {
-                    // Once the shard stops reading ahead, this client's pings also stay in the socket.
+                    // Also alive: the client reads slowly, so its input is not read, but new data has arrived.
                     connection.heard = now;
                 }
                 items.extend(connection.unheard());
@@ -700,10 +700,10 @@ impl State {
     /// Closes silent connections in two cases. The connection has no session and has been silent for `patience`, or it
     /// has a session and has been silent for the session timeout plus `patience`.
     ///
-    /// In the second case the session must still be alive, because the replica would have closed the connection on
-    /// expiry. So the client has moved to another server, and this server never saw it disconnect. The connection would
-    /// otherwise stay forever and count against the limit for the client's address. The replica is not notified, so the
-    /// session continues.
+    /// In the second case the session must still be alive, because the replica would have closed the connection if the
+    /// session had expired. So the client has moved to another server, and this server never saw it disconnect. Without
+    /// this check, the old connection would stay open forever and count towards `maxClientCnxns`. The replica is not
+    /// notified of the close, so the session continues on the other server.
     fn close_silent(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));
@@ -712,7 +712,7 @@ impl State {
                     target: "client",
                     peer = %connection.peer, session = %connection.session, "connection timed out, closing it"
                 );
-                // Apache counts both cases in this metric.
+                // As in Apache, this metric also counts silent connections that have a session.
                 self.stats.figures.add(Counter::SessionlessConnectionsExpired, 1);
                 connection.give_up();
             }

@@ -104,7 +104,7 @@ impl State {
             }
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
-            // Held responses would reach the client long after the end of its session.
+            // The lease has expired. Close now: held responses would arrive long after the session ended.
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 // Nothing is sent after the last response, although the client may have sent requests after
@@ -149,7 +149,7 @@ impl State {
         }
         let is_over = connection.out_bytes() > OUT_MAX_BYTES;
         match connection.dequeue() {
-            // The next flush closes the connection, so skip this read.
+            // The output is over its limit, so the next flush closes the connection. Skip this read.
             Some(Queued::Read { .. }) if is_over => true,
             Some(Queued::Read { xid, op, body, received }) => {
                 if self.is_monitored {

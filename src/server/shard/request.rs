@@ -168,7 +168,7 @@ fn wait_for_turn(
     (slot, frame): (u32, &[u8]),
     is_long: bool,
 ) -> Option<Flow> {
-    // Queued reads all run together when the write completes, so a large read stays out of the queue.
+    // Do not queue a large read: all queued reads run at once when the write completes, stalling the shard.
     let is_heavy = is_long || !connection.queue().is_empty() && large_len(version, frame).is_some();
     connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
     if connection.waits_with_long_read && !connection.queue().is_empty() {
@@ -321,7 +321,7 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // As in `ReadOnlyRequestProcessor`. A request after a pending `closeSession` needs no response.
+            // Reject the write like `ReadOnlyRequestProcessor`. After a pending `closeSession`, send no response.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);

@@ -5,8 +5,8 @@
 //! large wait in line. Each new round admits as many of these connections as fit into that size, and at least one.
 //! Between rounds, all other ready tasks run and the sockets are polled.
 //!
-//! A read can also be slow although its response is short. If such a read runs past the end of its connection's turn,
-//! the round counts as full.
+//! A read can also be slow although its response is short. If such a read runs past the end of its connection's time
+//! slice, the round counts as full.
 //!
 //! Small responses never wait here, and sizes are only estimated once a round is full.
 
@@ -104,9 +104,9 @@ impl Rounds {
 }
 
 impl State {
-    /// Marks the round as full after a long read. If the connection has more requests, it joins the line instead of
-    /// just yielding. A connection that only yielded would run again in every round, in addition to the connection that
-    /// the round admits.
+    /// Marks the round as full after a long read. If the connection has more requests, it joins the line of waiting
+    /// connections instead of just yielding. If it only yielded, it would bypass the line: it would run in every round,
+    /// in addition to the connection that the round admits.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -165,7 +165,7 @@ pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }
-    // A rejected `multiRead` has a short response, but it has done the work for a long one.
+    // A rejected `multiRead` fills the round: its response is short, but it cost as much work as a long one.
     if err == ErrorCode::SYSTEM_ERROR { ROUND_BYTES } else { 0 }
 }
 

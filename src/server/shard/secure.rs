@@ -51,8 +51,8 @@ enum Beginning {
 }
 
 impl State {
-    /// Closes connections whose TLS keys have encrypted as much data as is safe, once their requests are answered. The
-    /// clients reconnect and keep their sessions.
+    /// Closes TLS connections that have reached the safe limit on the data encrypted with one key. Their pending
+    /// requests are answered first. The clients reconnect and keep their sessions.
     pub(super) fn end_worn(&mut self) {
         for (_, connection) in self.connections.iter_mut() {
             let is_open = matches!(connection.stage, Stage::Open | Stage::Finishing);
@@ -185,7 +185,7 @@ impl Shard {
             Err(problem) => {
                 tracing::debug!(target: "client", peer = %connection.peer, problem, "TLS error, closing connection");
                 if connection.is_writing {
-                    // Discard the output, or the reader would wait until the client has read all of it.
+                    // Discard the output. Otherwise the close would wait until the client has read all of it.
                     connection.give_up();
                 }
                 None

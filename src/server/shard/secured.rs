@@ -3,10 +3,10 @@
 //! Responses always collect as plaintext in `out`. They are encrypted (sealed) piece by piece when the socket is ready.
 //! So a slow client's backlog is counted in the same way with and without TLS.
 //!
-//! **Each response and each event starts a new record.** OpenSSL reads a whole record from the socket and buffers the
-//! bytes that the caller did not ask for. kazoo and the C client read one response and then wait for the socket. A
-//! response that is already in OpenSSL's buffer would therefore stay there until the next one arrives. The records of
-//! many responses are still sent with one system call.
+//! **Each response and each event starts a new TLS record.** A client's OpenSSL reads a whole record from the socket,
+//! and buffers the bytes that the caller did not ask for. kazoo and the C client read one response and then wait until
+//! the socket is readable. A second response in the same record would therefore stay in OpenSSL's buffer until more
+//! data arrives. The records of many responses are still sent with one system call.
 
 use crate::tls::Session;
 use crate::tls::session::RECORD_MAX;

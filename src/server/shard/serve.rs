@@ -155,11 +155,11 @@ impl Shard {
             }
             match self.open_records(slot, &records, bytes) {
                 None => return Ok(0),
-                // A partial record, or a TLS protocol message that may need a reply.
+                // No plaintext: a partial record or a TLS protocol message. Flush, in case it needs a reply.
                 Some(0) => {
                     self.clone().end_turn();
                     if !has_waited {
-                        // A client can send empty records forever.
+                        // Yield, or a client that sends empty records forever would block the shard.
                         yield_now().await;
                     }
                 }
@@ -232,7 +232,7 @@ impl Shard {
         }
         let is_orderly = {
             let state = &mut *self.state.borrow_mut();
-            // Reads queued after the last writes may have set more watches.
+            // Drop the watches again: reads queued after the last writes may have set new ones.
             state.watches.drop_watcher(State::watcher(slot));
             state.connections.remove(slot).is_some_and(|mut connection| {
                 if let Some(tls) = connection.tls.as_mut().filter(|_| !connection.is_writing) {
@@ -352,7 +352,7 @@ impl Shard {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // Wake the reader, because after `closeSession` the client need not send anything or disconnect. The reader
+            // Wake the reader task, because after `closeSession` the client may neither send nor disconnect. That task
             // removes the connection and its watches before the client sees the close.
             connection.stream.shutdown_read();
         } else {
@@ -377,7 +377,7 @@ impl Shard {
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
-                // The buffer may be held for a long time, and its capacity can be twice its length.
+                // Free the spare capacity, which can equal the length: a slow client may hold the buffer for long.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
                 connection.book_held();
@@ -395,7 +395,7 @@ impl Shard {
                 return;
             }
             if has_deferred {
-                // Hundreds of writers may have megabytes of events to copy, and their sockets may never be full.
+                // Yield: hundreds of writers may each copy megabytes of events without ever blocking on a socket.
                 yield_now().await;
             }
         }

@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 use super::connection::Stage;
 use super::{Shard, State};
 
-/// Watches may occupy this multiple of the limit for unsent responses. That amounts to a quarter of the memory.
+/// The memory limit for watches, as a multiple of the limit for unsent responses. With this factor, watches may use a
+/// quarter of the memory.
 const HELD_MULTIPLE: usize = 2;
 
 impl Shard {
@@ -39,7 +40,7 @@ impl State {
             return;
         }
         let held = |slot| self.watches.bytes_of(Self::watcher(slot));
-        // The watches of a closing connection are removed gradually.
+        // Closing connections are still removing their watches, so count those watches as freed.
         let closing = self.connections.iter().filter(|(_, connection)| connection.stage == Stage::Ending);
         let mut freed: usize = closing.map(|(slot, _)| held(slot)).sum();
         while freed < excess {

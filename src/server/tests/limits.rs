@@ -77,7 +77,8 @@ fn large_multis_of_many_connections_are_all_answered() {
     server.stop();
 }
 
-/// The multi makes the rest of its batch fire in bursts. The responses of the single writes fall inside these bursts.
+/// The large multi produces so many watch events that the rest of its batch fires in bursts (see `shard::fan_out`). The
+/// single writes are answered in the middle of these bursts, and each event must still precede its response.
 #[test]
 fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
     const SETS: usize = 2000;
@@ -105,7 +106,8 @@ fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
     server.stop();
 }
 
-/// The events exceed the amount that one turn copies, so most of them use shared blocks.
+/// There are more events than one turn copies to the watchers, so most of them are sent from shared blocks (see
+/// `shard::deferred`).
 #[test]
 fn shared_events_arrive_before_the_responses_that_show_their_changes() {
     const SETS: usize = 5000;

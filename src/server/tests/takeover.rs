@@ -57,7 +57,7 @@ fn a_standalone_server_gives_no_session_to_a_stranger() {
     assert!(is_served(&owner));
     server.stop();
 
-    // Sessions and their passwords survive restarts, even if new sessions then get Apache's passwords.
+    // A session's password stays valid across restarts, even if the restarted server issues Apache's passwords.
     let mut options = Options::in_folder(folder.path());
     let server = Server::start(options.clone()).expect("starts again");
     assert!(come(server.address(), session, apaches(session)).is_none());

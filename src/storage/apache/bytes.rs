@@ -17,7 +17,7 @@ const SNAPPY: &str = ".snappy";
 /// Starts a snappy-java stream. Two version numbers of 4 bytes follow.
 const SNAPPY_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const SNAPPY_HEADER_LEN: usize = 16;
-/// The longest piece, compressed or not. Java's default is 32 KiB.
+/// The maximum length of a snappy block, compressed or not. Java's default block size is 32 KiB.
 const SNAPPY_PIECE_MAX: usize = 64 << 20;
 
 /// Strips the compression extension.

@@ -44,8 +44,8 @@ pub enum ExportError {
     /// There is nothing to export.
     #[error("this server has no data")]
     Empty,
-    /// This member's history is in doubt: it may lack acknowledged writes. Apache's files cannot record that, so an
-    /// Apache server would vote in elections with the incomplete history.
+    /// This member's history is in doubt: it may lack acknowledged writes. Apache's files have no way to mark a history
+    /// as doubtful, so an Apache server would vote in elections with the incomplete history.
     #[error("this member may lack acknowledged writes: it must not vote before it has followed a leader")]
     InDoubt,
     /// A new file cannot be written.
@@ -120,7 +120,7 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // Prefer Apache's original files: our imported snapshot may hold uncommitted records that Apache cannot truncate.
+    // Prefer Apache's original files: it cannot truncate uncommitted records that the import put in our snapshot.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -137,8 +137,8 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 }
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
-    // After a crash during synchronization, the log may end in an epoch above `current`, and Apache would not start.
-    // Raising `current` is safe: a log with a transaction of an epoch also has all history before that epoch.
+    // After a crash during synchronization, the last zxid may have an epoch above `current`. Apache would not start
+    // then, so raise `current`. This is safe: a log that reaches an epoch also has all history before that epoch.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -241,7 +241,7 @@ struct LogWriter {
 
 impl LogWriter {
     fn create(target: &mut dyn Target, base: Zxid) -> Result<Self, ExportError> {
-        // No transaction has zxid 0.
+        // A log is named after its first zxid. No transaction has zxid 0, so use at least 1.
         let name = format!("log.{:x}", base.0.max(1));
         let out = target.log(&name).and_then(begin_log).map_err(write_failed(&name))?;
         Ok(Self { name, out, base, last: Zxid::ZERO, records: 0 })
@@ -328,7 +328,7 @@ fn write_file(
         sum.write(slice);
         out.write_all(slice)?;
         slice.clear();
-        // The running checksum.
+        // Return the checksum of all bytes written so far.
         Ok::<_, io::Error>(i64::from(sum.finish()))
     };
     let mut body = SnapWriter::unsigned(version, sessions);
@@ -342,7 +342,7 @@ fn write_file(
         put(slice).map(drop)
     };
     seal(&mut slice)?;
-    // Releases before 3.6 ignore the rest.
+    // The optional trailers follow. Apache releases before 3.6 stop reading at the first checksum and ignore them.
     if digest != 0 {
         slice.put_i64(zxid.0);
         slice.put_i32(TxnDigest::VERSION);

@@ -189,14 +189,14 @@ struct Start {
 }
 
 impl Folder<'_> {
-    /// Reads the state of an ensemble member and checks it against the logged digests. An error in this state would
-    /// never be repaired, because a leader sends only the transactions after the member's last zxid.
+    /// Reads the state of an ensemble member and checks it against the logged digests. The check matters because the
+    /// leader would never repair a wrong tree: it sends only the transactions after the member's last zxid.
     fn read_verified(&mut self) -> Result<Option<Found>, ReadError> {
         let Some(found) = self.read(Damage::StopBefore, Zxid::MAX)? else { return Ok(None) };
         let last = found.tree.view().zxid();
         match found.digests {
             Digests { last_matches: Some(false), matched: None } => Err(ReadError::Diverged { last }),
-            // The mismatch spans a change of epoch, where the zxids cannot reveal missing transactions.
+            // The last match was in an earlier epoch. The end of that epoch may be missing, which zxids cannot show.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
                 let doubt = format!(
@@ -207,8 +207,8 @@ impl Folder<'_> {
                 found.iter_mut().for_each(|found| found.doubts.push(doubt.clone()));
                 Ok(found)
             }
-            // The log is provably complete since the last match, so every member computes this tree. Any mismatch
-            // means that Apache's leader wrote a wrong digest.
+            // The digests match, or the zxids prove that nothing is missing since the last match. Every member then
+            // computes this same tree, so a mismatch only means that Apache's leader logged a wrong digest.
             _ => Ok(Some(found)),
         }
     }
@@ -239,7 +239,7 @@ impl Folder<'_> {
             let mut replay = Replay::new(applied, damage, start.passed_over.as_ref().map(|(zxid, _)| *zxid));
             replay.run(self.logs, &self.log_names, self.progress)?;
             match replay.gap.filter(|gap| start.newest > *gap && followed_through > *gap) {
-                // The snapshot has znodes that were created in the gap. Read it again and keep them.
+                // Replay cannot recreate snapshot znodes that date from the log's gap. Read again and keep them.
                 Some(gap) => followed_through = gap,
                 None => return self.finish(start, replay).map(Some),
             }
@@ -288,18 +288,18 @@ impl Folder<'_> {
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // A gap is an error, except on a member: it stops before the gap, and the leader sends the rest.
+            // The older snapshot is unusable if the log after it has a gap. Only a member goes on: the leader fills it.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "an older snapshot cannot replace the damaged one");
                 return Err(damage.into());
             }
-            // The damaged snapshot may have come from a leader, with transactions that were never in this log.
+            // Check that replay reached the damaged snapshot's state: a leader's snapshot may hold unlogged changes.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
-        // A new ensemble has no log until its first transaction. Its members must still be able to vote.
+        // A member of a new ensemble has no log yet. Report no doubt for it, or it would not be allowed to vote.
         let is_unused_member = self.options.damage == Damage::StopBefore
             && last.counter() == 0
             && start.newest.counter() == 0
@@ -317,7 +317,7 @@ impl Folder<'_> {
             ));
         }
         let deleted_ephemerals = end_lost_sessions(&mut applied)?;
-        // Sessions that Apache created have Apache's passwords.
+        // Withdraw our session password key, because the passwords of Apache's sessions are not derived from it.
         applied.tree.change_session_key(KeyChange::Withdraw);
         Ok(Found {
             tree: applied.tree,
@@ -336,14 +336,15 @@ impl Folder<'_> {
 }
 
 /// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
-/// Returns their number.
+/// Returns their number. Fails if some of them are really TTL znodes, which look like ephemerals when extended types
+/// are disabled.
 pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // Server 255's session ids start like TTL owners, but differ: they have a timestamp where a TTL has 16 zero bits.
+    // A TTL owner is 0xff and 16 zero bits. Server 255's session ids do not match: a timestamp follows their 0xff.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

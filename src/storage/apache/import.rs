@@ -46,7 +46,7 @@ pub fn install(
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
-        // A member without data may already have promised an epoch.
+        // Never lower the accepted epoch: even a member without data may already have promised one to a leader.
         let accepted = Some(epochs.accepted.max(epochs::read(disk, Zxid::ZERO)?.epochs.accepted));
         epochs::save(disk, EpochChange { accepted, history: None, ..epochs.into() })?;
     }
@@ -58,8 +58,8 @@ pub fn install(
     origin::save(disk, &Origin { apache, own })
 }
 
-/// Replaces the state of `log`, and starts a log with the second id. The inner error means that the old state is
-/// unchanged. After the outer error, the folder has either state.
+/// Replaces the state of `log`, and starts a new log with the id `log_ids[1]`. After an inner error (`Ok(Err(_))`), the
+/// old state is unchanged. After an outer error, the folder may have the old or the new state.
 pub(super) fn install_state(
     disk: &mut dyn Disk,
     source: ImageSource,
@@ -79,7 +79,7 @@ pub(super) fn install_state(
     Ok(installed)
 }
 
-/// Drives the core until `outcome` returns a value for a report.
+/// Runs the log core until it emits a report for which `outcome` returns a value.
 fn work<T>(
     core: &mut LogCore,
     disk: &mut dyn Disk,

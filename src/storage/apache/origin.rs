@@ -147,9 +147,9 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(origin) if apache.is_within(&origin.apache) && (is_member || apache.has_end_of(&origin.apache)) => {
             Decision::Own
         }
-        // The states are equal: the power failed before `origin` was saved.
+        // Both folders end with the same transaction. The power failed before `origin` could record that.
         _ if own.is_end_of(apache) => Decision::Own,
-        // The operator may have restored a backup.
+        // Apache's folder is older than `origin` recorded, so the operator may have restored a backup.
         Some(origin) if apache.is_within(&origin.apache) => Decision::Unknown,
         // Only Apache's folder has advanced.
         Some(origin) if origin.own == own.zxid && apache.last() >= own.zxid => Decision::Apache,
@@ -157,7 +157,7 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(_) if is_member => Decision::OwnInDoubt,
         Some(_) => Decision::Unknown,
         None if is_member => Decision::Own,
-        // An earlier release wrote no `origin`, or the power failed before it was saved.
+        // There is no `origin` (an earlier release, or a power failure), but our folder is at least as new as Apache's.
         None if own.zxid >= apache.last() && own.time_ms.is_none_or(|time_ms| time_ms >= apache.time_ms()) => {
             Decision::Own
         }
@@ -165,7 +165,8 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
     }
 }
 
-/// Reads the file; none if it is missing or damaged. Then [`decide`] compares the folders.
+/// Reads the `origin` file. Returns `None` if it is missing or damaged, in which case [`decide`] compares the two
+/// folders directly.
 ///
 /// # Errors
 /// If the disk fails.
@@ -224,8 +225,8 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     epochs::replace_file(disk, NAME, block)
 }
 
-/// Saves the decision to use our folder. A member keeps the higher accepted epoch. `in_doubt` means that Apache may
-/// have acknowledged transactions that our folder lacks. The disk must be idle.
+/// Saves the decision to use our folder. A member keeps the higher of the two folders' accepted epochs. `in_doubt`
+/// means that Apache may have acknowledged transactions that our folder lacks. The disk must be idle.
 ///
 /// # Errors
 /// If the disk fails.
@@ -306,7 +307,7 @@ mod tests {
             // The operator chose our folder although Apache's folder had different data.
             let chosen = Origin { own: OTHER_STATE, ..origin };
             assert_ne!(decide(&later, Some(&chosen), Some(&own(2, 70, 2000))), Decision::Apache);
-            // A folder of an earlier release.
+            // An earlier release wrote this folder, so there is no `origin` file.
             assert_eq!(decide(&then, None, Some(&own(2, 50, 2000))), Decision::Own);
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };
             assert_eq!(decide(&later, None, Some(&own(2, 50, 2000))), expected);

@@ -24,7 +24,7 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Generous: a leader may have a far larger `jute.maxbuffer` than this server.
+    /// The defaults are generous, because a leader may have a far larger `jute.maxbuffer` than this server.
     fn default() -> Self {
         Self { record_bytes_max: 64 << 20, body_bytes_max: 64 << 30 }
     }
@@ -340,7 +340,7 @@ impl SnapReader {
 
     fn znode(&mut self, bytes: &[u8]) -> Result<Step, SnapError> {
         let Some(path_len) = self.len_at(bytes, 0, "a path")? else { return Ok(Step::Wants(4)) };
-        // A null path reads as an empty one in Java.
+        // Treat a null path (length -1) as an empty one, as Apache does.
         let path_end = 4 + path_len.max(0) as usize;
         let Some(path) = bytes.get(4..path_end) else { return Ok(Step::Wants(path_end)) };
         if path == END_OF_ZNODES.as_bytes() {

@@ -1,8 +1,8 @@
 //! Replaces a stopped server's data with one of Apache's snapshot files, for the admin command `restore`.
 //!
-//! The state is installed like a leader's snapshot, so the replaced files are kept in the same way. A member also gets
-//! a history id that depends on the file ([`HistoryId::after_restore`]), and a current epoch of zero. With these it follows
-//! only a leader that was restored from the same file.
+//! The state is installed like a leader's snapshot, and the replaced files are kept as they are after such an install.
+//! An ensemble member also gets a current epoch of zero, and a history id that is derived from the file
+//! ([`HistoryId::after_restore`]). As a result, the member follows only a leader that was restored from the same file.
 //!
 //! The caller keeps the file and the [`Plan`] until [`install`] has succeeded, and repeats that call after a crash.
 
@@ -33,7 +33,8 @@ use crate::wire::txn::{Txn, TxnHeader};
 /// The name of the file in errors.
 const NAME: &str = "the snapshot";
 
-/// The highest epoch that a file may have. Epochs never decrease, so a wrong file must not use them up.
+/// The highest epoch that a restored file may have. Epochs never decrease, so without this limit one wrong file could
+/// leave the ensemble with no epochs for future elections.
 const EPOCH_MAX: u32 = 1 << 30;
 
 /// The server's own znodes.
@@ -81,7 +82,7 @@ impl State {
         if tree.view().znode("/zookeeper").is_none() {
             return Err(unusable("it has no znode /zookeeper".to_owned()));
         }
-        // The server would delete such a znode later. A member cannot start without `/zookeeper`.
+        // Reserved znodes must be persistent, or the server would delete them. A member needs `/zookeeper` to start.
         let is_temporary =
             |path: &&str| tree.view().znode(path).is_some_and(|znode| znode.persisted().ephemeral_owner != 0);
         if let Some(path) = RESERVED.into_iter().find(is_temporary) {
@@ -90,9 +91,9 @@ impl State {
         // Set the tree's zxid, which the file stores at its end. Applying a failed transaction changes nothing else.
         let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::ERROR };
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
-        // The file may list the members of another ensemble. A member writes its own configuration when it starts.
+        // Clear the configuration, which may list another ensemble's members. A member writes its own at startup.
         tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
-        // The file may contain sessions with Apache's passwords.
+        // Withdraw the session password key: the file may have sessions whose passwords Apache created without it.
         tree.change_session_key(KeyChange::Withdraw);
         let mut applied = Applied::new(tree, sessions);
         end_lost_sessions(&mut applied).map_err(|error| unusable(error.to_string()))?;
@@ -134,7 +135,7 @@ pub fn install(
     let State { mut tree, sessions, .. } = state;
     let zxid = tree.view().zxid();
     if let Some(epochs) = epochs {
-        // Recovery rejects a log with a later epoch than the accepted one. Earlier promises stay valid.
+        // Raise the accepted epoch to that of the new state, or recovery would reject the log. Never lower it.
         let accepted = epochs.accepted.max(epochs.current).max(zxid.epoch());
         epochs::save(disk, EpochChange { accepted: Some(accepted), history: None, ..epochs.into() })?;
     }
@@ -148,7 +149,7 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // Unlike `epochs::save`, this fails if the disk is full. The new state must never appear under the old id.
+        // The new state must not run under the old history id. Unlike `epochs::save`, this fails on a full disk.
         epochs::save_history(disk, plan.history)?;
         epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
     }

@@ -9,7 +9,7 @@
 //! i64 the last zxid, and again checksum and "/" (since 3.9)
 //! ```
 //!
-//! The last two parts give the newest zxid that the fuzzy body may contain.
+//! The last two lines above are optional trailers. Their zxids give the newest change that the fuzzy body may contain.
 
 use std::collections::BTreeMap;
 use std::io::Read;

@@ -6,8 +6,8 @@
 //! preallocated zeros
 //! ```
 //!
-//! Apache does not chain its checksums. So an invalid record counts as corrupted if it was written to its end or a
-//! valid record follows, and otherwise as a torn write.
+//! Each checksum covers only its own record. An invalid record counts as corrupted if it was written to its end, or if
+//! a valid record follows it. Any other invalid record counts as a torn write.
 
 use simd_adler32::Adler32;
 
@@ -23,7 +23,7 @@ pub(super) const HEADER_LEN: usize = 16;
 const HEAD_LEN: usize = 12;
 /// Ends every record.
 pub(super) const END: u8 = b'B';
-/// The longest record; Apache's `jute.maxbuffer` would have to be larger for a longer one.
+/// The maximum length of a record. Apache could write a longer one only if its `jute.maxbuffer` were even larger.
 const RECORD_LEN_MAX: usize = 512 << 20;
 /// Bytes read at once.
 const PIECE_LEN: usize = 256 << 10;
@@ -110,7 +110,7 @@ impl TxnLog {
     /// If the disk fails.
     pub fn next(&mut self, disk: &mut dyn Disk) -> Result<Next<'_>, DiskError> {
         if self.base == 0 && self.at == 0 && !self.begin(disk)? {
-            // The header is written with the first record.
+            // The header is invalid. Apache writes it together with the first record, so this may be a torn write.
             let len = self.buffer.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
             let next = self.find_sound(disk)?;
             self.has_ended = next.is_none();
@@ -228,8 +228,8 @@ impl TxnLog {
         Ok(Found::Record(len))
     }
 
-    /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to a few bytes before it, because a record
-    /// begins with zero bytes.
+    /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to a few bytes before that byte. A record
+    /// may start there, because the upper half of its 64-bit checksum field is zero.
     fn has_more(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         const ZEROS_BEFORE: usize = 8;
         loop {
@@ -257,7 +257,7 @@ impl TxnLog {
             if !self.fill(disk, self.at, HEAD_LEN)? {
                 return Ok(None);
             }
-            // A checksum uses only 32 of its 64 bits. This cheap test rules out most offsets, including zeros.
+            // A record starts with 4 zero bytes, a nonzero checksum and a nonzero length. This rules out most offsets.
             let head = &self.buffer[self.at..self.at + HEAD_LEN];
             let is_like_one = head[..4] == [0; 4] && head[4..8] != [0; 4] && head[8..] != [0; 4];
             if is_like_one && matches!(self.look(disk, self.at)?, Found::Record(_)) && self.is_transaction() {

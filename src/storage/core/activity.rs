@@ -45,7 +45,7 @@ impl Activity {
         self.has_appended_since_tick = true;
     }
 
-    /// Records that a refused frame was submitted again.
+    /// Records that a frame was submitted again after its write ran out of space.
     pub(super) fn record_retry(&mut self) {
         self.appended_at = self.now;
     }

@@ -43,15 +43,16 @@ pub(super) enum Background {
     PurgeRemove,
 }
 
-/// The slot for the background operation, and its share of the device.
+/// Tracks the one background operation that may be in flight, and when the next one may start.
 #[derive(Default)]
 pub(super) struct BackgroundSlot {
     in_flight: Option<Background>,
     /// When the last operation was submitted.
     submitted_at: Option<Instant>,
-    /// Whether one slice of background work may still run before the next frame. Under load, each frame allows one.
+    /// Whether a slice (one short step of background work) may still run before the next frame. Under load, each frame
+    /// allows one slice.
     has_slice: bool,
-    /// Background work has not had a turn since the last frame was submitted.
+    /// The core has not tried to start background work since it submitted the last frame.
     is_turn_due: bool,
 }
 
@@ -76,13 +77,13 @@ impl BackgroundSlot {
         self.has_slice = false;
     }
 
-    /// Grants one slice, and a turn to use it before the next frame.
+    /// Allows one slice of background work, and makes the core try to start it before the next frame.
     pub(super) fn grant_turn(&mut self) {
         self.grant_slice();
         self.is_turn_due = true;
     }
 
-    /// Uses up the turn. Returns whether one was due.
+    /// Returns whether background work should be tried before the next frame, and clears that flag.
     pub(super) fn take_turn(&mut self) -> bool {
         mem::take(&mut self.is_turn_due)
     }
@@ -146,13 +147,13 @@ impl LogCore {
         if self.is_closing() || !self.slice_allowed() {
             return Ok(false);
         }
-        // A purge pauses between its steps, so lower-priority work still gets most turns.
+        // The purge goes first, but it pauses between its steps, so zero-filling and snapshots still run often.
         if self.do_purge(disk)? || self.zeroing.pays_off() && !self.waits_for_snapshot() && self.do_zero(disk)? {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // Paused work waits for time to pass, which produces no completion. If a frame is in flight, its completion
-        // triggers the next step.
+        // No completion signals the end of a pause, so ask the caller for another step. This is not needed while a
+        // frame is in flight, because the frame's completion triggers the next step.
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {
@@ -173,7 +174,7 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
-            // Neither write is essential: the marker only helps to detect corruption, and zeros only speed up appends.
+            // Ignore a full disk here: the marker only helps to detect corruption, and zeros only speed up appends.
             Background::Marker(marker) if is_full => {
                 self.buffers.keep(block);
                 self.marker.complete(&marker);

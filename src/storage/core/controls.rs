@@ -26,12 +26,12 @@ impl Controls {
         self.0.is_empty()
     }
 
-    /// The first command runs after the record of this zxid, and before any later one.
+    /// The zxid that the first queued command waits for. The command runs after that record, and before any later one.
     pub(super) fn barrier(&self) -> Option<Zxid> {
         self.0.front().map(|&(after, _)| after)
     }
 
-    /// Stops waiting for records after `end`, which the log has discarded.
+    /// Makes the queued commands wait for no record after `end`, because the log has discarded those records.
     pub(super) fn limit_barriers(&mut self, end: Zxid) {
         self.0.iter_mut().for_each(|(after, _)| *after = end.min(*after));
     }

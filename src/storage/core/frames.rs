@@ -33,7 +33,7 @@ pub(super) enum FrameWrite {
     #[default]
     Idle,
     InFlight(Append),
-    /// The write ran out of space and waits for a retry (see [`super::refused`]).
+    /// The write failed because the disk is full, and waits for a retry (see [`super::refused`]).
     Refused(Append, BlockBuf),
 }
 
@@ -69,8 +69,8 @@ impl Frames {
         matches!(self.write, FrameWrite::Idle) && self.queue.is_empty()
     }
 
-    /// Takes the records of the next frame: as many batches as fit into `room`, or the part of the first batch that
-    /// fits. Returns `None` if not even one record fits.
+    /// Takes the records of the next frame from the queue: as many whole batches as fit into `room` bytes. If the first
+    /// batch is too long, takes the part of it that fits. Returns `None` if not even one record fits.
     fn take_frame(&mut self, room: u64, buffers: &mut SpareBuffers) -> Option<Batch> {
         let front = self.queue.front_mut()?;
         if front.frame_len() > room as usize {
@@ -190,7 +190,7 @@ impl LogCore {
         if append.opening
             && let Some(segment) = &mut self.segments.current
         {
-            // Without `force_sync` the segment header is not durable yet.
+            // This frame's write included the segment header. Without `force_sync`, it is not durable yet.
             segment.opened = self.options.force_sync;
         }
         self.frames.durable = append.after;

@@ -1,5 +1,5 @@
-//! Replaces the whole state with a snapshot from the leader. The commit is the rename of a new segment
-//! ([`super::new_segment`]).
+//! Replaces the whole state with a snapshot from the leader. The replacement takes effect atomically when a new segment
+//! is renamed into place ([`super::new_segment`]).
 //!
 //! Before that rename, the snapshot must be durable under a separate name ([`installed_name`]), so that it cannot
 //! conflict with the old log's snapshots.
@@ -28,8 +28,8 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // The state being replaced is unrelated to the leader's, so keep it instead of any state kept earlier. Drop
-            // the earlier one before the new log starts, or a restart after a power failure would keep the wrong one.
+            // The local state is unrelated to the leader's, so keep its files instead of any kept earlier. Remove the
+            // earlier files before the new log starts, or a restart after a power failure would keep the wrong state.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {

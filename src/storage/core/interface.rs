@@ -24,10 +24,11 @@ pub struct Options {
     pub record_len_max: usize,
     /// Whether a batch is acknowledged only when it would survive a power failure (`forceSync`).
     ///
-    /// If off, a power failure may lose the most recent acknowledged writes. The loss is silent if the remainder is a
-    /// prefix of the log. If a later write survived and an earlier one did not, recovery fails and reports the
-    /// position. The operator then decides which records to give up. An ensemble member with an emptied directory gets
-    /// the whole state from the others. A killed process loses nothing in either mode.
+    /// If `force_sync` is off, a power failure may lose the most recent acknowledged writes. If only the end of the log
+    /// is lost, recovery does not notice the loss. If a later write survived and an earlier one did not, recovery fails
+    /// and reports the position. The operator then decides which records to give up, or empties an ensemble member's
+    /// directory so that it gets the whole state from the others. A killed process loses nothing, whether `force_sync`
+    /// is on or off.
     pub force_sync: bool,
     /// Number of snapshots to keep (`autopurge.snapRetainCount`), along with the log after the oldest one. 0 keeps all.
     pub snapshots_retained: usize,
@@ -81,8 +82,9 @@ impl Options {
         self.checked()
     }
 
-    /// Allows shorter segments if disk space is low. Usual records have at most `record_len` bytes. The shortest
-    /// segment fits one of them plus `besides` bytes, however full the previous segment is.
+    /// Allows shorter segments if disk space is low. `record_len` is the maximum length of a usual record. Even with
+    /// the shortest segments, the log has space for one such record plus `besides` bytes, however full the previous
+    /// segment is.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -118,7 +120,8 @@ impl Options {
     /// Maximum bytes wasted at the end of a segment. Space is wasted when the next record does not fit there, and when
     /// a batch is split across two segments and needs a second frame header.
     ///
-    /// An unusually long record may leave more space unused. Later batches then wait for the segment after the next.
+    /// An unusually long record may waste more than this. Later batches may then have to wait until one more segment is
+    /// allocated.
     pub(super) fn waste_max(&self) -> u64 {
         let usual = self.short_segments.map(|short| FrameLayout::of(short.record_len + RECORD_HEADER_LEN).len);
         (usual.unwrap_or_else(|| self.record_frame_len_max()) + 2 * BLOCK_LEN) as u64
@@ -246,7 +249,7 @@ pub enum Report {
 mod tests {
     use super::*;
 
-    /// A write that is never admitted would block all later writes forever.
+    /// A record of the maximum length must be admitted eventually. Otherwise it would block all later writes forever.
     #[test]
     fn the_longest_record_is_admitted_at_some_time_whatever_the_operator_asks_for() {
         for record_len_max in [1 << 10, 8 << 20, (8 << 20) + 1, 40_000_000, RECORD_LEN_MAX, usize::MAX] {

@@ -1,10 +1,14 @@
 //! Temporarily keeps the files that a leader's snapshot has replaced, in case an operator needs them.
 //!
 //! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
-//! without the suffix. If the state is replaced several times, only the oldest one is kept, because the later ones came
-//! from the leader. There is one exception: if the leader's snapshot belongs to an unrelated history, the state that it
-//! replaces is kept instead of the oldest one. The kept state is removed after two more snapshots, or when the disk is
-//! full. A state that is too large is not kept at all.
+//! without the suffix.
+//!
+//! If the state is replaced several times, only the oldest state is kept, because the later ones came from the leader.
+//! There is one exception. If the leader's snapshot belongs to an unrelated history, the state that it replaces is
+//! kept, and the oldest state is removed.
+//!
+//! The kept state is removed after two more snapshots, or when the disk is full. A state that is too large is not kept
+//! at all.
 //!
 //! A power failure during the renaming leaves files with and without the suffix. The next start renames the remaining
 //! files of the same log.
@@ -32,7 +36,8 @@ pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Keeps or removes obsolete files. Files of the live log, `own`, are always removed.
+/// Renames obsolete files so that they are kept for the operator, or removes them. Files that belong to the current
+/// log, whose id is `own`, are always removed.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
@@ -84,7 +89,7 @@ impl Kept {
 }
 
 impl LogCore {
-    /// Counts a new snapshot, and releases the kept state once there are enough.
+    /// Counts a new snapshot. Once enough snapshots have followed the leader's, the kept files are purged.
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {

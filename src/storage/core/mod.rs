@@ -14,9 +14,10 @@
 //! part of a snapshot, a purge step or a marker write. Long work is split into short *slices*. Under load only one
 //! slice runs per frame, so an append never waits for more than one.
 //!
-//! Disk space is reserved in advance. [`Report::Room`] gives the cumulative cost up to which batches may be admitted,
-//! and the blocks for them are already allocated. So a full disk is detected before a transaction is accepted. If the
-//! next segment cannot be allocated, the report says so, and every tick retries.
+//! Disk space is reserved in advance. Each batch has a *cost*, an upper bound for its size on disk. [`Report::Room`]
+//! gives the total cost up to which the caller may admit batches, and the blocks for them are already allocated. So a
+//! full disk is detected before a transaction is accepted. If the next segment cannot be allocated, the report says so,
+//! and every tick retries.
 //!
 //! A failed write or sync is fatal: [`Report::Failed`] is the last report, and nothing is acknowledged after it. Data
 //! in flight may or may not be on the medium, and a successful retry of a failed sync proves nothing. The only safe
@@ -150,8 +151,9 @@ impl LogCore {
         self.buffers.take()
     }
 
-    /// Sets the current time, which paces background work. Call it before each step if clients wait for the device.
-    /// Without it, snapshot slices and purge steps run back to back.
+    /// Sets the current time, which the core uses to pause between steps of background work. Call it before each step
+    /// if background work could delay clients. If it is never called, snapshot slices and purge steps run without
+    /// pauses.
     pub fn tell_time(&mut self, now: Instant) {
         self.activity.set_time(now);
     }
@@ -162,7 +164,7 @@ impl LogCore {
         let now = self.activity.now()?;
         match self.snapshots.job() {
             Some(job) => Some(self.rest_of_snapshot(job, now)),
-            // On a full disk, writes wait for the purge, so it does not pause.
+            // The purge does not pause on a full disk, because writes wait for it to free space.
             None if self.room.is_full() => None,
             None => self.is_purging().then(|| self.purge.rest(now)),
         }
@@ -219,7 +221,7 @@ impl LogCore {
         self.room.allow_retry();
         if self.activity.end_tick(self.is_quiet(), self.is_snapshotting()) {
             self.marker.request_if_newer(self.frames.durable.zxid);
-            // An idle log does not need these megabytes of buffers. The reset also re-enables zero-filling.
+            // The log is idle, so free its megabytes of spare buffers. Also resume zero-filling if it was stopped.
             self.buffers = SpareBuffers::default();
             self.zeroing = Zeroing::new();
         }
@@ -250,7 +252,7 @@ impl LogCore {
         // work before the next frame. Otherwise sustained load would starve segment preallocation and snapshots.
         let is_turn_first = self.background.take_turn() && !self.is_appending();
         if !is_turn_first && self.submit_append(disk)? {
-            // The frame may already be complete, and clients wait for it. Collect it before doing background work.
+            // Return before any background work, so that the caller collects the frame's completion without delay.
             self.report_room();
             return Ok(true);
         }

@@ -25,8 +25,8 @@ pub(super) enum Rewritten {
     NoRoom(DiskError),
 }
 
-/// A sequence number above that of every segment file. It is also above 1, which distinguishes a replacement log from
-/// one that started in an empty directory.
+/// Returns a sequence number above that of every segment file, and above 1. Only a log that started in an empty
+/// directory begins with segment 1, so recovery can tell it from a log that replaced another.
 pub(super) fn unused_sequence(disk: &mut dyn Disk) -> Result<u64, DiskError> {
     let last = disk.list()?.iter().filter_map(|entry| segment_sequence(&entry.name)).max();
     Ok(last.unwrap_or(0).max(1) + 1)
@@ -49,8 +49,8 @@ pub(super) fn begin_segment(
         None => base_frame(log_id, before),
     };
     let name = segment_name(sequence);
-    // To free space, remove the segment preallocated under this number. A power failure may leave the old file, the new
-    // file, neither, or a partial new file.
+    // Free the space of any segment that was preallocated under this number. After a power failure, the directory may
+    // hold that old segment, the new one, a partly written new one, or none of them.
     remove_if_present(disk, &name)?;
     remove_if_present(disk, NEW_NAME)?;
     disk.sync_directory()?;

@@ -65,8 +65,8 @@ impl LogCore {
         Ok(core)
     }
 
-    /// Closes all files and removes the preallocated segment, whose number and space may be needed. No I/O may be in
-    /// flight.
+    /// Prepares for a truncation or a snapshot installation: closes all files and removes the preallocated segment. The
+    /// new segment may need that segment's sequence number and disk space. No I/O may be in flight.
     pub(super) fn close_for_rewrite(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if let Some(OpenSegment { file, sequence, .. }) = self.segments.next.take() {
             disk.close(file);
@@ -77,7 +77,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Reopens the old log after a rewrite has failed for lack of space.
+    /// Reopens the old log after a truncation or a snapshot installation has failed for lack of space.
     pub(super) fn reopen_unchanged(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let from = self.segments.in_use.last().map_or(self.frames.end.zxid, |&(_, base)| base);
         let mut log = UnrepairedLog::reread(disk, from)?;
@@ -119,8 +119,8 @@ fn open_prepared_segment(disk: &mut dyn Disk, tail: &LogTail, options: &Options)
 
 /// Syncs the last two segments. Returns the one in which appends can continue at `end`, if there is one.
 ///
-/// A killed process may leave unsynced data that recovery has accepted. Without `force_sync`, this also applies to the
-/// second to last segment.
+/// A killed process may leave unsynced data in the last segment. Recovery has accepted that data, so it must become
+/// durable. Without `force_sync`, the second to last segment may hold such data too.
 fn sync_newest_segments(disk: &mut dyn Disk, tail: &LogTail, end: Position) -> Result<Option<OpenSegment>, DiskError> {
     let mut current = None;
     for &(sequence, _) in tail.segments.iter().rev().take(2) {

@@ -1,16 +1,16 @@
 //! Selects the files that a snapshot makes obsolete, and removes them incrementally in the background.
 //!
-//! Deleting a 100 MB file at once stalls the file system for tens of milliseconds. With `discard` it also stalls the
-//! device, and every client waits. So a purge has three steps:
+//! Deleting a 100 MB file at once stalls the file system for tens of milliseconds. With the `discard` mount option it
+//! also stalls the device, and every client waits. So a purge has three steps:
 //!
 //! 1. Rename all files and sync the directory. This commits the purge: recovery ignores the renamed files, and the next
 //!    start removes any that a crash leaves.
-//! 2. Free each file's blocks piece by piece from the end. Sync after each piece, or the journal would discard them all
-//!    at once.
+//! 2. Free each file's blocks piece by piece from the end. Sync after each piece. Otherwise the file system would send
+//!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! A pause ([`REST`]) follows each piece. It is measured in time, because the duration of frames and steps varies
-//! between machines.
+//! The purge pauses ([`REST`]) after it frees each piece. The pause is a duration, not a number of frames or steps,
+//! because their speed varies between machines.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,7 +32,8 @@ const PIECE_LEN: u64 = 1 << 20;
 const PIECE_LEN_MAX: u64 = 8 << 20;
 /// The pause between two steps. Each step costs the device about six operations.
 const REST: Duration = Duration::from_millis(40);
-/// The shorter pause that applies when the purge lags: more than one piece's worth of new data was written meanwhile.
+/// The shorter pause for a purge that lags behind. It applies if more new data was written since the last step than one
+/// step normally frees.
 const REST_BEHIND: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
@@ -54,9 +55,9 @@ pub(super) struct Purge {
     /// Corrupted snapshots, and segments before a gap left by an interrupted purge. The next purge removes them. By
     /// then enough valid snapshots exist, and the operator has had time to inspect these files.
     leftovers: Vec<String>,
-    /// Renamed; the names are not durable yet.
+    /// Files that were renamed, but whose new names are not durable yet.
     renamed: Vec<String>,
-    /// Durably renamed; their blocks are freed next.
+    /// Files whose new names are durable. Their blocks are freed next.
     dying: VecDeque<String>,
     /// The first file of `dying` and its remaining length.
     freeing: Option<(FileId, u64)>,
@@ -150,9 +151,9 @@ impl LogCore {
             for name in std::mem::take(&mut self.purge.chosen) {
                 match disk.rename(&name, &format!("{name}{SUFFIX}")) {
                     Ok(()) => {}
-                    // No space even for a rename. Removing the file frees some.
+                    // The disk is too full even for a rename. Remove the file at once, which frees space.
                     Err(DiskError::Full { .. }) => disk.remove(&name)?,
-                    // An operator has already removed it.
+                    // An operator has already removed the file.
                     Err(DiskError::NotFound { .. }) => continue,
                     Err(error) => return Err(error),
                 }
@@ -168,7 +169,7 @@ impl LogCore {
         }
         if let Some(now) = self.activity.now() {
             self.purge.rests_since.get_or_insert(now);
-            // On a full disk, writes wait for the purge, so it does not pause.
+            // Skip the pause on a full disk, because writes wait for the purge to free space.
             if !self.purge.rest(now).is_zero() && !self.room.is_full() {
                 return Ok(false);
             }
@@ -230,7 +231,7 @@ impl LogCore {
         }
     }
 
-    /// The next open of the directory removes the remaining files.
+    /// Abandons the purge. Its remaining files are removed when the directory is next opened.
     pub(super) fn stop_purging(&mut self, disk: &mut dyn Disk) {
         if let Some((file, _)) = self.purge.freeing.take() {
             disk.close(file);

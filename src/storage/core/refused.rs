@@ -5,8 +5,9 @@
 //! a power failure: nothing, the whole frame, or a torn write. All are safe, because the frame was not acknowledged.
 //!
 //! To free space for the records that are already admitted, the core first removes the preallocated next segment. From
-//! then on, it admits new records only while a next segment exists. It also stops zero-filling: on such a file system,
-//! only the first write to a preallocated block is guaranteed to have space.
+//! then on, it admits new records only while a next segment exists, so that it can free space in the same way again. It
+//! also stops zero-filling: on such a file system, only the first write to a preallocated block is guaranteed to have
+//! space.
 
 use std::mem;
 
@@ -22,7 +23,7 @@ impl LogCore {
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Free the kept files now. A failed preallocation would do that, but none is attempted while the frame waits.
+        // Purge the optional files now. A failed preallocation normally does that, but none runs during the wait.
         self.give_up_kept();
         self.purge_kept();
     }

@@ -22,21 +22,21 @@ pub(super) struct RepairedLog {
     pub(super) tail: LogTail,
     /// Zxids of the valid snapshots, ascending.
     pub(super) snapshots: Vec<Zxid>,
-    /// The files of a replaced state.
+    /// The files of a state that a leader's snapshot replaced, kept for the operator.
     pub(super) kept: Vec<String>,
     /// Corrupted snapshots and unreachable segments, for the next purge.
     pub(super) leftovers: Vec<String>,
     pub(super) has_marker: bool,
 }
 
-/// The changed names are durable only after the next directory sync.
+/// Performs the repairs that `log` lists. Renames and removals are durable only after the next directory sync.
 pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options) -> Result<RepairedLog, StorageError> {
-    // The file names that recovery saw may not be durable yet. Sync them before removing any file that they make
-    // obsolete.
+    // Recovery may have relied on files whose names are not durable yet. Sync the directory before removing the older
+    // files that they replace.
     disk.sync_directory()?;
     if log.repairs.behind_snapshot.is_some() {
         if let Some(epochs) = log.unsaved_epochs {
-            // Save the in-doubt mark first: once the new segment exists, the next start cannot detect the data loss.
+            // Save `in_doubt` first: once the new segment exists, the next start cannot see that the log lost data.
             epochs::save(disk, epochs.into())?;
         }
         let log = begin_after_snapshot(disk, log, options)?;
@@ -51,8 +51,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     if let Some(epochs) = log.unsaved_epochs {
         match epochs::save(disk, epochs.into()) {
             Ok(()) => {}
-            // No space to save the epochs. Sync the existing files instead, so that the next start derives the same
-            // epochs. This is needed because the log may still have space for transactions of that epoch.
+            // The disk is too full to save the epochs, but the log may still accept transactions. Sync the existing
+            // epoch files instead, so that the next start derives the same epochs.
             Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
             Err(error) => return Err(error),
         }
@@ -71,7 +71,7 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
     for entry in disk.list()? {
         let installed = installed_zxid(&entry.name);
         if installed.is_some() && installed == log.snapshots.installed {
-            // A crash came after the new log was created and before this snapshot was renamed.
+            // Keep this snapshot: the log starts from it, but a crash prevented its rename. `repair` renames it.
             continue;
         }
         let half_made = is_temporary(&entry.name)
@@ -85,11 +85,11 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         } else if log.is_obsolete(&entry.name) {
             void.push(entry);
         } else if let Some(zxid) = damaged {
-            // The snapshot is not needed and must not count as retained. The new name marks it as corrupted for the
-            // next start, which may never read the file.
+            // This corrupted snapshot must not count toward `snapRetainCount`. Rename it, because the next start may
+            // never read the file and so would not notice the corruption.
             match disk.rename(&entry.name, &damaged_name(zxid)) {
                 Ok(()) => leftovers.push(damaged_name(zxid)),
-                // No space even for a rename, so only this run knows about the corruption.
+                // The disk is too full even for a rename. Skip it: only this run then knows about the corruption.
                 Err(DiskError::Full { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -117,7 +117,7 @@ fn begin_after_snapshot(
 ) -> Result<UnrepairedLog, StorageError> {
     let zxid = old.tail.end.zxid;
     let log_id = old.tail.log_id.expect("a log that ends before a snapshot has a segment");
-    // The snapshot may be a fresh, unsynced copy. Only it holds the transactions that the old segments lack.
+    // Sync the snapshot: it may have just been copied here, and it alone holds the transactions that the log lacks.
     let snapshot = disk.open(&snapshot_name(zxid))?;
     let synced = sync_now(disk, snapshot);
     disk.close(snapshot);

@@ -12,7 +12,8 @@ pub(super) struct Room {
     consumed: u64,
     /// The device has no space for another segment, or for a refused frame.
     is_full: bool,
-    /// An allocation is worth trying. A failure clears this, and a tick or a purge step sets it again.
+    /// Whether allocating a segment is worth trying. A failed allocation clears this flag, and a tick or a purge step
+    /// sets it again.
     may_retry: bool,
     /// A write to preallocated blocks has failed for lack of space.
     copies_on_write: bool,
@@ -76,7 +77,7 @@ impl Room {
     pub(super) fn record_failed_allocation(&mut self) {
         self.is_full = true;
         self.may_retry = false;
-        // Report after every attempt, so that a caller that retries with a tick gets an answer.
+        // Report every failure, even a repeated one: a caller that sent a tick to retry waits for the result.
         self.is_report_due = true;
     }
 
@@ -92,8 +93,9 @@ impl Room {
         self.reported = Reported::default();
     }
 
-    /// Resets the cost and space accounting; the caller resets its own too. No earlier batch is pending, because the
-    /// caller waits for the report that announces the reset.
+    /// Restarts the cost and space accounting from zero. The caller restarts its own count when it receives the report
+    /// that announces the reset. It appends nothing while it waits for that report, so no batch from the old count is
+    /// pending.
     pub(super) fn reset(&mut self) {
         self.consumed = 0;
         self.reported = Reported::default();

@@ -72,7 +72,7 @@ pub(super) struct OpenSegment {
 }
 
 impl OpenSegment {
-    /// Adopts a segment from the previous run, which needs no zero-filling. `opened` is true if the segment is in use,
+    /// Wraps a segment that the previous run left. It needs no zero-filling. `opened` is true if the segment is in use,
     /// not just preallocated.
     pub(super) fn found(file: FileId, sequence: u64, len: u64, opened: bool) -> Self {
         Self { file, sequence, len, zeroed: len, settled: true, opened }
@@ -96,9 +96,9 @@ struct Retired {
 pub(super) enum Next {
     /// Not created yet.
     Absent,
-    /// Reserved; its sync is in flight.
+    /// The file's blocks are allocated, and its sync is in flight.
     Syncing(OpenSegment),
-    /// Synced; the directory's sync is due.
+    /// The file is synced, but the directory is not synced yet.
     Synced(OpenSegment),
     /// May be used.
     Ready(OpenSegment),
@@ -153,15 +153,15 @@ impl LogCore {
     /// Reserves the next segment if there is none. Returns whether an operation was started.
     pub(super) fn do_reserve(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.frames.is_refused() {
-            // A new segment would take the space that the refused frame waits for.
+            // A frame write has failed on a full disk, and a new segment would take the space that it waits for.
             return Ok(false);
         }
-        // The current segment's header must be durable first. Recovery treats a segment after an unused one as data
-        // loss.
+        // Create the next segment only once the current segment's header is durable. If recovery finds a segment after
+        // one without a header, it reports data loss.
         let opened = self.segments.current.as_ref().is_none_or(|current| current.opened);
         let may = self.room.may_retry() && opened;
         if self.room.may_retry() && !opened && matches!(self.segments.next, Next::Absent) {
-            // With `forceSync=no` the header has not been synced yet.
+            // With `forceSync=no`, writing the first frame does not sync the segment header, so sync it here.
             let begun =
                 self.segments.current.as_ref().is_some_and(|current| current.sequence == self.frames.durable.sequence);
             return if begun { self.sync_log(disk, self.frames.durable.zxid) } else { Ok(false) };
@@ -217,7 +217,7 @@ impl LogCore {
     }
 
     /// Whether a batch waits for a segment that does not fit on the disk. This only happens with an unusually long
-    /// record. Space for all others was reserved before they were admitted.
+    /// record, because space for all other records is reserved before they are admitted.
     pub(super) fn waits_for_segment(&self) -> bool {
         let rest = self.rest_of_segment();
         let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= rest;

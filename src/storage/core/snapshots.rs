@@ -29,24 +29,24 @@ const SYNC_EVERY: u64 = 8 << 20;
 /// in one piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
-/// The pause between slices while clients write. Slices delay clients, because a log sync also waits for snapshot data
-/// in the device cache, and every operation slows other users of the device. A snapshot raised p99 latency by 16 % with
-/// a pause of 1 ms, and by 4 % with this value.
+/// The pause between snapshot slices while clients write. Slices delay clients, because a log sync also waits for
+/// snapshot data in the device cache, and every operation slows other users of the device. With a pause of 1 ms, a
+/// running snapshot raised the clients' p99 latency by 16 %. With this pause, it raised it by 4 %.
 const REST: Duration = Duration::from_millis(4);
-/// Limits how much the log may grow while a snapshot pauses between slices. The limit is this multiple of the snapshot
-/// bytes written so far, plus [`LEEWAY`], and at most [`LOG_GROWTH_BYTES_MAX`]. Above it the snapshot stops pausing,
-/// because the new part of the log uses disk space and must be replayed at the next start.
+/// A snapshot pauses between slices only while the log has grown little since the snapshot started. The allowed growth
+/// is this factor times the snapshot bytes written so far, plus [`LEEWAY`], and at most [`LOG_GROWTH_BYTES_MAX`]. The
+/// limit exists because the new part of the log uses disk space and must be replayed at the next start.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
 /// Appends are throttled once the log has grown by this many records, or by `LOG_GROWTH_BYTES_MAX`, during a snapshot.
 const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
-/// While appends are throttled, each frame waits until the snapshot has advanced by this multiple of the previous
-/// frame's length. This limits how much log the next start must replay. Without it, a fully loaded server with 17
-/// million znodes had to replay 10.8 million transactions.
+/// While appends are throttled, the snapshot must advance by this many bytes for each byte of a log frame before the
+/// next frame is written. This limits how much log the next start must replay. Without throttling, a fully loaded
+/// server with 17 million znodes had to replay 10.8 million transactions.
 const SNAPSHOT_SHARE: u64 = 16;
-/// Throttling stops above this many queued bytes, because a follower that falls too far behind needs a full snapshot
-/// from its leader.
+/// Appends are not throttled for a snapshot while more than this many bytes wait to be written. A follower that falls
+/// too far behind would need a full snapshot from its leader.
 const QUEUED_MAX: usize = 32 << 20;
 
 /// The snapshots in the directory, and the one that is being written.
@@ -200,7 +200,7 @@ impl LogCore {
     /// The remaining pause before the next slice. There is no pause:
     /// - during an installation, because the whole server waits for it;
     /// - on a full disk, because writes wait for the purge that follows the snapshot;
-    /// - if the log outgrows the snapshot, because pausing would lengthen the replay.
+    /// - if the log grows much faster than the snapshot, because the next start would have more log to replay.
     pub(super) fn rest_of_snapshot(&self, job: &SnapshotJob, now: Instant) -> Duration {
         let growth_max = (LOG_GROWTH_MAX * job.writer.offset() + LEEWAY).min(LOG_GROWTH_BYTES_MAX);
         let is_urgent = job.is_install()
@@ -219,13 +219,13 @@ impl LogCore {
             let (bytes, records) = (self.room.consumed() - job.log_before, self.frames.records - job.records_before);
             !job.is_install() && (bytes > LOG_GROWTH_BYTES_MAX || records > LOG_GROWTH_RECORDS_MAX)
         });
-        // A follower with such a backlog risks being dropped by its leader.
+        // Do not throttle if many batches are queued: a leader may drop a follower that lags so far.
         let has_to_hurry = || self.frames.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() > QUEUED_MAX;
         self.snapshots.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
     }
 
-    /// Whether the next frame must wait for snapshot progress. Frames never wait while a control command is queued
-    /// after them, such as saving a new leader's epochs.
+    /// Whether the next frame must wait for snapshot progress. Frames never wait while a control command, such as
+    /// saving a new leader's epochs, is queued. That command runs only after the frames, so it would be delayed too.
     pub(super) fn waits_for_snapshot(&self) -> bool {
         self.snapshots.owed > 0
             && !self.is_closing()
@@ -362,7 +362,7 @@ impl LogCore {
         let zxid = job.info.zxid;
         match disk.rename(&job.name, &snapshot_name(zxid)) {
             Ok(()) => disk.close(job.file),
-            // No space even for a rename.
+            // The disk is too full even for a rename, so abandon the snapshot.
             Err(error @ DiskError::Full { .. }) => {
                 self.snapshots.job = Some(job);
                 self.abandon_snapshot(disk, error.into())?;

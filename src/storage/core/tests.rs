@@ -246,7 +246,7 @@ fn room_is_granted_before_it_is_used_and_comes_back() {
     rig.settle();
     let mut refused = 0;
     while refused < 3 {
-        // A batch of 20 records costs less than 32 KiB.
+        // Stop unless the granted space fits another batch of 20 records, which costs less than 32 KiB.
         let (admit_through, full) = rig.room();
         if rig.cost + (32 << 10) > admit_through {
             assert!(full, "there is room for three segments");
@@ -455,7 +455,7 @@ fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
             failed += 1;
             // The process restarts with the files that it sees, and then the power fails.
             let mut log = unrepaired(&rig.disk, installed);
-            // Set the repair that recovery would report.
+            // `unrepaired` does not check snapshots, so add the pending rename that recovery would report.
             let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
             log.snapshots.installed = is_half_named.then_some(installed);
             rig.disk.cut_power_after(rig.disk.operations() + operations);
@@ -547,7 +547,7 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
         assert_eq!(zxid.0, 100 * (round + 1) + 10 * round);
     }
     assert_eq!(rig.core.snapshots(), [Zxid(320)]);
-    // Only the last snapshot and the log after it remain.
+    // Only the snapshot at 320 and the log after it remain, so the state at 319 cannot be rebuilt.
     let before = rig.disk.files();
     let refused = rig.truncate(319);
     assert!(matches!(refused, Report::TruncateImpossible { to: Zxid(319), .. }), "{refused:?}");
@@ -556,7 +556,7 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
     assert_eq!(rig.core.snapshots(), [Zxid(320)]);
     assert_eq!(tail_of(&rig.disk, Zxid(320)).expect("sound").0.end.zxid, Zxid(320));
 
-    // If the log is complete, snapshots after the truncation point are removed.
+    // If no segment was purged, the truncation succeeds and removes the snapshots after the truncation point.
     let mut rig = Rig::new(Options { snapshots_retained: 0, ..options() });
     for _ in 0..4 {
         rig.append(10);
@@ -638,7 +638,8 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     rig.check(50);
 }
 
-/// The truncated records remain in the old segment, so recovery must be able to detect the loss of the new one.
+/// A truncation leaves the discarded records in the old segment and starts a new one. If the new segment is lost,
+/// recovery must detect that, or the discarded records would return.
 #[test]
 fn a_lost_segment_behind_a_cut_is_noticed() {
     let mut rig = Rig::new(options());
@@ -772,8 +773,8 @@ fn options_of_any_size_fit_together() {
     }
 }
 
-/// The replica resets its accounting after a truncation or installation. Space granted after that must exist, even on a
-/// full disk.
+/// After a truncation or a snapshot installation, the replica counts its used log space from zero again. All space that
+/// the core grants after that must really be available, even on a full disk.
 #[test]
 fn room_is_counted_from_the_start_behind_a_cut_and_an_installation() {
     for change in 0..3 {

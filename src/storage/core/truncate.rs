@@ -1,7 +1,9 @@
-//! Truncates the log. The commit is the rename of a new segment ([`super::new_segment`]).
+//! Truncates the log. The truncation takes effect atomically when a new segment is renamed into place
+//! ([`super::new_segment`]).
 //!
-//! Before that rename, no snapshot may be newer than the truncation point, because it would restore the discarded
-//! records. An older snapshot, or the start of the log, must cover the history before that point.
+//! Snapshots newer than the truncation point must be removed before that rename, because they would restore the
+//! discarded records. The state at that point must also be recoverable, from an older snapshot or from a log that is
+//! complete from the start.
 
 use super::LogCore;
 use super::interface::{Options, Report};
@@ -32,7 +34,7 @@ impl LogCore {
                     }
                     Rewritten::NoRoom(error) => {
                         self.reopen_unchanged(disk)?;
-                        // The preallocated segment is gone, so withdraw its space before the caller continues.
+                        // The attempt removed the preallocated segment, so first report the lower space limit.
                         self.report_room();
                         self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
                     }

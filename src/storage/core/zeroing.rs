@@ -1,22 +1,23 @@
 //! Fills preallocated segments with zeros, which speeds up appends (measured: 125 µs instead of 170 µs for 4 KiB).
 //!
-//! Appends do not wait for it to finish. Zeros are written in slices ahead of the log's end, never over a frame that is
-//! written or in flight.
+//! Appends do not wait for zero-filling to finish. Zeros are written in slices ahead of the log's end, never over a
+//! frame that is written or in flight.
 //!
-//! Zero-filling saves about 100 µs per frame of any size (`fio-profiles`). But it means that every byte is written
-//! twice, which costs 500 µs per MiB. So when frames are long, zero-filling stops until the log is idle again
+//! Zero-filling saves about 100 µs per frame of any size (see the `fio-profiles` benchmark). But every byte is then
+//! written twice, which costs 500 µs per MiB. So when frames are long, zero-filling stops until the log is idle again
 //! ([`ZEROS_PAY_BELOW`]).
 //!
-//! While clients write, zero-filling of the next segment is paced by the log ([`ZEROS_AHEAD`]). At full speed it
-//! saturated the device for a third of a second, during which a sync took up to 24 ms.
+//! While clients write, the next segment is zero-filled at a rate proportional to the appends ([`ZEROS_AHEAD`]). In a
+//! measurement at full speed, zero-filling saturated the device for a third of a second, and a log sync took up to 24
+//! ms.
 
 use super::LogCore;
 use super::background::Background;
 use super::segments::Next;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 
-/// Bytes of zeros per write. It is small because it delays a concurrent frame: with 1 MiB, pipelined writes were 15 %
-/// slower.
+/// Bytes of zeros per write. The value is small because each such write delays a concurrent frame. With 1 MiB per
+/// write, pipelined client writes were 15 % slower.
 pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
 
 /// The gap between the log's end and the start of zero-filling, so that new frames need not wait for it.
@@ -107,7 +108,7 @@ impl LogCore {
         match (result, segment) {
             (Ok(()), Some(segment)) => segment.zeroed = end,
             (Ok(()), None) => {}
-            // A copy-on-write file system may run out of space here. The preallocation stays valid.
+            // Out of space on a copy-on-write file system. Stop zero-filling; the segment is still usable.
             (Err(DiskError::Full { .. }), Some(segment)) => segment.settled = true,
             (Err(DiskError::Full { .. }), None) => {}
             (Err(error), _) => self.fail(error),

@@ -3,12 +3,12 @@
 //! The replica pushes records into a [`BatchBuilder`], which stores them at their final offset in the frame. That is
 //! the only copy on the way to the disk, unless queued batches are merged.
 //!
-//! Lengths and zxids are written immediately. The CRCs and the frame header depend on the previous frame, which the log
-//! core knows only once that frame is submitted. They are then filled in by two steps. `Batch::prepare` computes the
-//! CRCs that stay valid if more batches are merged into this one, and `Batch::seal` completes the frame.
+//! Lengths and zxids are written immediately. The CRCs and the frame header depend on the previous frame, so the log
+//! core can fill them in only after it has submitted that frame. It does so in two steps. `Batch::prepare` computes the
+//! CRCs that stay valid if more batches are merged into this one. `Batch::seal` then completes the frame.
 //!
-//! So batches can be built anywhere, and merged or split at record boundaries. Checksumming (measured: 200 µs per MiB)
-//! overlaps with the write of the previous frame.
+//! Because the CRCs are added late, batches can be built anywhere, and merged or split at record boundaries. The log
+//! core computes a frame's CRCs (measured: 200 µs per MiB) while the disk writes the previous frame.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -34,9 +34,9 @@ pub struct Batch {
 /// Checksums computed ahead of [`Batch::seal`]. They stay valid as long as records are only appended.
 #[derive(Debug, Default)]
 struct Prepared {
-    /// The chain before the first record.
+    /// The chained CRC of the record that precedes this batch.
     chain_before: u32,
-    /// The chain after the records up to `end`.
+    /// The chained CRC of the last record before offset `end`.
     chain: u32,
     /// The records before this offset have their CRCs. 0 if no record has one yet.
     end: usize,
@@ -65,12 +65,13 @@ impl Batch {
         self.end - FRAME_HEADER_LEN
     }
 
-    /// The longest record in it, header included.
+    /// Length of the longest record in the batch, header included.
     pub fn record_len_max(&self) -> usize {
         self.record_len_max
     }
 
-    /// The bytes charged against the space that the log core grants. Never less than the size on disk.
+    /// The bytes that this batch counts against the disk space that the log core has granted for appends. The cost is
+    /// never less than the batch's size on disk.
     pub fn cost(&self) -> u64 {
         self.cost
     }
@@ -161,7 +162,7 @@ impl Batch {
 
     /// Completes the frame and its CRCs. Returns its bytes and the position after it.
     ///
-    /// `before` is where the frame will be written, and the state of the chain there.
+    /// `before` holds the offset at which the frame will be written, and the CRC of the record that precedes it.
     pub(crate) fn seal(mut self, log_id: u64, before: Position, unsynced: bool) -> (BlockBuf, Position) {
         assert!(self.first > before.zxid, "batch {} appended after {}", self.first, before.zxid);
         self.prepare(before.chain);
@@ -397,7 +398,7 @@ mod tests {
         let mut turn = 0;
         for prepare in [
             Box::new(|batch: &mut Batch| batch.prepare(5)) as Box<dyn FnMut(&mut Batch)>,
-            // The log core calls `prepare` only when it has spare time.
+            // Prepare only every other time, because the log core skips `prepare` when it is busy.
             Box::new(move |batch| {
                 turn += 1;
                 if turn % 2 == 1 {

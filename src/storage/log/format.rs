@@ -70,15 +70,17 @@
 //!     16       payload
 //! ```
 //!
-//! A base frame holds no record. It starts a segment for which no record exists yet: after an installed snapshot or a
-//! truncation. Such a segment is written as [`NEW_NAME`], synced and renamed, so it appears atomically. The link in its
-//! header shows what happened:
+//! A *base frame* holds no record. It starts a segment for which no record exists yet, after a truncation or after a
+//! snapshot from the leader was installed. Such a segment is written as [`NEW_NAME`], synced and renamed, so it appears
+//! atomically. Each segment header has a *link*: the position at which the log ends in the previous segment. The link
+//! shows which of the two events happened:
 //! - If the link skips segments, the log was truncated at the linked position. The records after that position and all
 //!   skipped segments are obsolete.
 //! - If there is no link although the sequence number is above 1, a snapshot of this log has replaced all earlier data.
 //!
-//! The chain starts from the CRC32 of the log id and ties each record to all earlier ones. So a misplaced record, block
-//! or file is detected even if it is valid by itself.
+//! Each record's CRC starts from the CRC of the previous record, and the first starts from the CRC32 of the log id.
+//! This *chain* ties each record to all earlier ones. So a misplaced record, block or file is detected even if it is
+//! valid by itself.
 
 use std::fmt;
 
@@ -192,7 +194,8 @@ pub const KIND_BASE: u32 = 2;
 /// The temporary name of the first segment after a truncation or an installed snapshot.
 pub const NEW_NAME: &str = "log.new";
 
-/// Fills the unused part of a table, so that an all-zero table sector must be unwritten.
+/// Fills the unused part of a frame's CRC table. A written table sector is then never all zero, so recovery can tell it
+/// from an unwritten one.
 const TABLE_FILL: u8 = 0xff;
 const SECTORS_A_BLOCK: usize = BLOCK_LEN / SECTOR_LEN;
 
@@ -328,11 +331,11 @@ pub struct FrameHeader {
     pub records_len: u32,
     /// Number of records.
     pub records: u32,
-    /// Chain before its first record.
+    /// The chained CRC of the record that precedes this frame.
     pub chain_before: u32,
-    /// Chain after its last record.
+    /// The chained CRC of the frame's last record.
     pub chain_after: u32,
-    /// Zxid before its first record.
+    /// Zxid of the record that precedes this frame.
     pub zxid_before: Zxid,
     /// Zxid of its first record.
     pub zxid_first: Zxid,
@@ -432,7 +435,7 @@ impl FrameLayout {
         }
     }
 
-    /// Byte offsets of the covered sectors, in the order of their CRCs.
+    /// Byte offsets of the sectors that have a CRC in the table, in the order of their CRCs.
     pub fn covered(&self) -> impl Iterator<Item = usize> + use<> {
         let (table_start, table_len) = self.table.unwrap_or((self.len, 0));
         (SECTOR_LEN..self.len)
@@ -443,8 +446,8 @@ impl FrameLayout {
 
 /// An upper bound for the log space used by a batch of `records_len` bytes, alone or merged with others.
 ///
-/// The total cost of merged batches is at least the length of their frame. Each cost includes a header, sector CRCs and
-/// padding.
+/// If batches are merged into one frame, the sum of their costs is at least the frame's length. This holds because each
+/// cost includes a frame header, sector CRCs and padding.
 pub fn batch_cost(records_len: usize) -> u64 {
     let bytes = 2 * SECTOR_LEN + records_len + records_len.div_ceil(SECTOR_LEN) * 4 + 64;
     bytes.next_multiple_of(BLOCK_LEN) as u64

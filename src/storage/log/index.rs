@@ -1,7 +1,7 @@
 //! Lists the segments of a log from their headers, without reading any frame.
 //!
-//! Segments are indexed from the newest backwards, up to the first gap. An interrupted purge can leave segments before
-//! a gap. The gap is an error only if recovery needs records from before it.
+//! Segments are indexed from the newest backwards, until a segment is missing. An interrupted purge can leave older
+//! segments before such a gap. The gap is an error only if recovery needs records from before it.
 //!
 //! Segments made obsolete by a truncation or an installed snapshot (see [`super::format`]) are skipped. They are listed
 //! in [`LogIndex::void`] for removal.
@@ -42,7 +42,7 @@ pub struct LogIndex {
     pub log_id: Option<u64>,
     /// The segments in use, oldest first, without gaps.
     pub segments: Vec<SegmentInfo>,
-    /// Why `segments` does not reach further back, if older segments exist or should exist.
+    /// The error that stopped the listing at the oldest entry of `segments`, if older segments exist or should exist.
     pub below: Option<StorageError>,
     /// Sequence number and length of each segment file after the last one in use, in order.
     pub unopened: Vec<(u64, u64)>,
@@ -82,8 +82,8 @@ impl LogIndex {
             let name = segment_name(sequence);
             if let Some(above) = segments.last() {
                 let expected = above.header.previous.sequence;
-                // A link skips segments only after a truncation or an installed snapshot, so the skipped ones are
-                // obsolete.
+                // The newer segment's header links back past this segment. So a truncation or an installed snapshot has
+                // made this segment obsolete.
                 if sequence > expected {
                     void.push(sequence);
                     continue;
@@ -126,7 +126,8 @@ impl LogIndex {
         Ok(Self { log_id, segments, below, unopened, void, markers })
     }
 
-    /// The zxid of the installed snapshot that starts this log, if any. All earlier logs are then obsolete.
+    /// The zxid of the snapshot from the leader that this log starts after, if any. Installing that snapshot made all
+    /// earlier logs obsolete.
     pub fn replaced_by(&self) -> Option<Zxid> {
         let first = &self.segments.first()?.header;
         (first.previous.sequence == 0 && first.sequence > 1).then_some(first.previous.zxid)
@@ -166,7 +167,7 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // Whether the newest segment may be short depends on the snapshots: see `Replay::finish`.
+    // Accept a newest segment that is too short for now. `Replay::finish` decides on it, based on the snapshots.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

@@ -1,8 +1,9 @@
 //! The durable marker: a separate file that records how far the log is durable.
 //!
-//! Each frame proves that all earlier frames were durable. The last frame has no such proof, so corruption in it could
-//! look like a torn write. The log core therefore writes a marker when the log becomes idle. Because the marker is a
-//! separate file, it also reveals a missing last segment.
+//! A frame is written only after the previous one is durable, so each frame proves that all earlier frames were
+//! durable. The last frame has no such proof, so corruption in it could look like a torn write. The log core therefore
+//! writes a marker when the log becomes idle. Because the marker is a separate file, it also reveals a missing last
+//! segment.
 //!
 //! The file has two blocks that are written alternately, so the newest marker is never overwritten. Losing the file
 //! loses only this check, no data.
@@ -83,8 +84,8 @@ impl Marker {
     /// Decodes the marker file. An all-zero slot holds no marker.
     ///
     /// A marker fits into one sector, so a power failure cannot tear it. An invalid slot is therefore corrupted, and
-    /// its position is unknown. This is reported separately from "no marker", because a tail that looks torn may then
-    /// be corrupted too.
+    /// the log position that it held is unknown. The result distinguishes this case from "no marker". Without that
+    /// position, recovery cannot tell whether an invalid last frame is torn or corrupted.
     pub fn read(file: &[u8]) -> Markers {
         let mut markers = Markers { newest: None, damaged: None };
         for slot in 0..2 {

@@ -16,7 +16,7 @@ use crate::storage::error::StorageError;
 
 /// How much of a segment is read at a time.
 const PIECE_LEN: usize = 1 << 20;
-/// Maximum number of piece buffers kept for reuse. Buffers longer than twice [`PIECE_LEN`] are not kept.
+/// Maximum number of read buffers kept for reuse. Buffers longer than twice [`PIECE_LEN`] are not kept.
 const SPARE_PIECES_MAX: usize = 8;
 
 impl LogIndex {
@@ -102,7 +102,7 @@ fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     let newest =
         if from == Zxid::ZERO { "no snapshot exists".to_owned() } else { format!("the newest snapshot is {from}") };
     StorageError::Missing {
-        // A log that begins after a snapshot has no segment before it.
+        // Name the missing previous segment. A log that begins after a snapshot has none, so name its first segment.
         file: segment_name(if first.previous.sequence == 0 { first.sequence } else { first.previous.sequence }),
         offset: first.previous.offset,
         what: format!(
@@ -300,8 +300,8 @@ impl Replay<'_> {
         }
         self.next += 1;
         if has_no_frame {
-            // The header and the first frame share one write, but only single sectors are atomic. So this segment was
-            // never in use, and the log ends at the position that its header links to.
+            // The segment's first write was torn: its header reached the disk, but its first frame did not. So the
+            // segment was never in use, and the log ends in the previous segment, where the header says.
             self.last = LastSegment::TornFirstWrite(header.sequence);
             return Ok(None);
         }
@@ -309,8 +309,8 @@ impl Replay<'_> {
         Ok(Some(piece))
     }
 
-    /// Validates the frames in `piece` from `at` up to file offset `read_len`, and lists them in the piece. Reads more
-    /// bytes only if the piece does not hold one whole frame.
+    /// Validates the frames in `piece` from `at` up to file offset `read_len`, and records their offsets in `piece`.
+    /// Reads more bytes only if `piece` does not hold one whole frame.
     fn check_frames(
         &self,
         disk: &mut dyn Disk,

@@ -6,11 +6,12 @@
 //!
 //! - Each sector matches its CRC or is still all zero, and at least one is all zero.
 //! - Only zeros follow the frame, because the next frame is written only after this one is durable.
-//! - No later segment or durable marker refers to a position after it. The callers in [`super::tail`] check this,
-//!   because it involves other files.
+//! - No later segment or durable marker refers to a position after the frame. The callers in [`super::tail`] check
+//!   this, because it involves other files.
 //!
-//! Frames flagged [`FLAG_UNSYNCED`] were acknowledged before they were durable, so a power failure may lose any of
-//! them. A hole among them also counts as a torn tail, and the size of the loss is reported.
+//! With `forceSync=no`, frames are acknowledged before they are durable and carry [`FLAG_UNSYNCED`]. A power failure
+//! may lose any of them. So unwritten sectors in the middle of such frames also count as a torn tail, and the number of
+//! lost bytes is reported.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -193,7 +194,7 @@ fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usi
         Some((start, len)) => {
             let table = &frame[start..start + len];
             if get_u32(frame, frame_field::TABLE) != crc32fast::hash(table) {
-                // The sectors cannot be checked without the table. A hole in the table means a torn write.
+                // The CRC table is invalid, so no sector can be checked. An all-zero sector in it means a torn write.
                 let hole = table.chunks(SECTOR_LEN).position(is_zero);
                 return hole.map(|index| Some(start + index * SECTOR_LEN)).ok_or(start);
             }
@@ -299,14 +300,14 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let no_header = "segment contains data but no header";
     let Some(first) = segment.get(..SEGMENT_HEADER_LEN) else { return Err((0, no_header.to_owned())) };
     if !is_zero(first) {
-        // The header is one sector, so it is written atomically. Nothing else is written to its block.
+        // A torn write cannot explain this: the header is one atomic sector, and the rest of its block stays zero.
         return Err((0, "corrupted segment header".to_owned()));
     }
     let start = Position { sequence, ..before };
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
         FrameCheck::Good(frame) => {
-            // Only the header's sector is missing. No data may follow this first frame.
+            // The first write lost only the header's sector. A torn write is the last one, so no data may follow it.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
@@ -335,7 +336,7 @@ enum Behind {
 fn frames_behind(segment: &[u8], at: usize, log_id: u64, sequence: u64) -> Behind {
     let mut behind = Behind::Nothing;
     for (index, block) in segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1) {
-        // The log id is random and never sent over the network, so a client cannot forge a header in its data.
+        // Client data cannot pass for a frame header, because the log id is random and never sent over the network.
         let Some(header) = FrameHeader::decode(block) else { continue };
         if header.log_id == log_id && header.sequence == sequence && header.block as usize == index {
             if header.flags & FLAG_UNSYNCED == 0 {

@@ -126,8 +126,9 @@ impl ReplayEnd<'_> {
     }
 
     /// Whether the segments end before the snapshot that the replay started from. If so, the log has lost records,
-    /// because a snapshot contains only transactions that were durable in the log. The snapshot replaces the lost
-    /// records up to its zxid. Only the marker can show whether later records were lost too.
+    /// because a snapshot contains only transactions that were durable in the log. The lost records up to the
+    /// snapshot's zxid are not needed, because the snapshot contains their changes. Only the marker file can show
+    /// whether later records were lost too.
     fn is_behind_snapshot(&self) -> bool {
         self.at.zxid < self.from && !self.index.segments.is_empty()
     }
@@ -145,14 +146,14 @@ impl ReplayEnd<'_> {
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
-            // A backup that was copied file by file may contain later segments.
+            // If the log is an older backup, copied file by file, it may contain stray later segments.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
                 let what = format!("the later segment {name} exists");
                 return Err(StorageError::Missing { file: segment_name(expected), offset: 0, what });
             }
             if is_unexpected && sequence > self.at.sequence + 1 {
-                // The core prepares the next segment only when the one before it is durably in use.
+                // A segment is created only after the previous one is durably in use, so that one has lost its data.
                 let what = format!("no valid frame, but the later segment {name} exists");
                 return Err(StorageError::damaged(segment_name(expected - 1), 0, what));
             }
@@ -176,7 +177,7 @@ impl ReplayEnd<'_> {
                 Err((offset, what)) => return Err(StorageError::damaged(name, offset, what)),
                 Ok(Tail::Clean) => prepared = Some((sequence, len)),
                 Ok(Tail::Torn { offset, len }) => {
-                    // This may replace an earlier torn tail, which was already discarded when this segment was opened.
+                    // This may overwrite the torn tail of the previous segment, which an earlier run already discarded.
                     repairs.torn = Some(TornWrite { file: name.clone(), offset, len });
                     repairs.obsolete.push(name);
                 }
@@ -185,7 +186,7 @@ impl ReplayEnd<'_> {
         Ok(prepared)
     }
 
-    /// The log must reach as far as the marker says.
+    /// Checks that the log reaches the position that the marker file records as durable.
     fn check_marker(&self, repairs: &mut LogRepairs) -> Result<(), StorageError> {
         if let Some(damaged) = &self.index.markers.damaged {
             if repairs.torn.is_some() {
@@ -203,7 +204,7 @@ impl ReplayEnd<'_> {
             && log_id != marker.log_id
         {
             if self.index.replaced_by().is_some() {
-                // A crash came after the new log was created and before the old log's marker was removed.
+                // A snapshot replaced the old log, and the server crashed before it removed that log's marker.
                 repairs.obsolete.push(MARKER_NAME.to_owned());
                 return Ok(());
             }
@@ -247,11 +248,11 @@ pub(super) fn classify_tail(
     }
     let mut bytes = read_range(disk, name, 0, info.len as usize)?;
     if info.is_short() {
-        // Treat the missing part as unwritten.
+        // The file is shorter than its header says. Treat the missing part as unwritten zeros.
         bytes.truncate(bytes.len() / SECTOR_LEN * SECTOR_LEN);
         bytes.resize(info.header.segment_len as usize, 0);
         if let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) {
-            // Only the frame's zero padding is missing. The frame is still discarded with the tail.
+            // The file ends within the frame's zero padding. The records are intact, but still count as torn.
             return Ok(Tail::Torn { offset: info.len, len: frame.after.offset - at.offset });
         }
     }

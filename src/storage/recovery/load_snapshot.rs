@@ -70,7 +70,7 @@ fn load_frames(
         lists: Arc::default(),
         kind: RecordKind::Sessions,
         counts: [0; 3],
-        // The footer has not confirmed the header's count yet, so cap the reservation.
+        // Cap the reserved capacity, because the header's znode count is not verified until the footer is read.
         znodes_per_part: usize::try_from(info.znodes).unwrap_or(0).min(1 << 22) / options.threads.max(1),
     };
     match options.threads {
@@ -111,7 +111,7 @@ fn decode_frames(
 ) -> Decoded {
     for (frame, lists) in frames {
         decode_znodes(frame.payload(), &lists, &mut part).map_err(|problem| (frame.offset, problem))?;
-        // The reader may have stopped on corruption.
+        // Ignore a closed channel: the reading thread may have stopped on corruption.
         let _ = used.send(frame);
     }
     Ok(part)
@@ -124,7 +124,7 @@ struct Load<'a> {
     sessions: BTreeMap<SessionId, i32>,
     lists: Arc<ListNumbers>,
     kind: RecordKind,
-    /// Sessions, lists, znodes.
+    /// The number of sessions, ACLs and znodes loaded so far.
     counts: [u64; 3],
     /// The capacity reserved for each decoder.
     znodes_per_part: usize,
@@ -165,7 +165,7 @@ impl Load<'_> {
     ) -> Result<(), StorageError> {
         let decoded = thread::scope(|scope| {
             let (frames_in, frames) = flume::bounded::<(SnapshotFrame, Arc<ListNumbers>)>(FRAMES_AHEAD_MAX);
-            // Bounded in practice: only frames sent through the bounded channel come back.
+            // Returns frames for reuse. It needs no bound, because each frame first passed the bounded channel.
             let (used_in, used) = flume::unbounded::<SnapshotFrame>();
             let decoders: Vec<_> = (0..threads)
                 .map(|_| {

@@ -3,12 +3,14 @@
 //! A corrupted snapshot is skipped only if the log can rebuild the state from an older snapshot or from the beginning.
 //! Otherwise recovery fails with that snapshot's error. Recovery never modifies the directory.
 //!
-//! If the log ends before the newest snapshot, the log directory is an older copy (`dataLogDir` on another device,
-//! restored backups). The snapshot holds only transactions that were durable in the log, so the server continues from
-//! it. Writes that the server acknowledged after the snapshot are lost, so a member's history is in doubt
-//! ([`Epochs::in_doubt`]). Elections ignore the member's vote until it has received a leader's history, or until all
-//! other voters have reported their histories to it. The second rule lets an ensemble elect a leader after all its
-//! members were restored from backups. A snapshot without any log is handled in the same way.
+//! If the log ends before the newest snapshot, the log directory is an older copy. This can happen if `dataLogDir` is
+//! on another device, or after a restore from backups. The snapshot holds only transactions that were durable in the
+//! log, so the server continues from it. A snapshot without any log is handled in the same way.
+//!
+//! In both cases, writes that the server acknowledged after the snapshot are lost. So an ensemble member marks its
+//! history as in doubt ([`Epochs::in_doubt`]), and elections ignore its vote. The vote counts again once the member has
+//! received a leader's history, or once all other voters have reported their histories to it. The second condition lets
+//! an ensemble elect a leader after all its members were restored from backups.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.
@@ -57,8 +59,8 @@ pub struct Recovered {
     pub passed_over: Vec<StorageError>,
     /// Transactions applied from the log.
     pub transactions: u64,
-    /// The number of transactions after which the tree digest differed from the logged one, and the first such zxid.
-    /// Apache also only counts them (`digest_mismatches_count`).
+    /// How often the tree digest differed from the logged digest during the replay, and the zxid of the first mismatch.
+    /// A mismatch does not stop recovery. Apache also only counts them (`digest_mismatches_count`).
     pub digest_mismatches: (u64, Option<Zxid>),
     /// The saved epochs. Without epoch files, or on a standalone server, both are the epoch of the last zxid.
     pub epochs: Epochs,
@@ -87,12 +89,12 @@ pub fn recover(
     if let Some(newest) = newest
         && tail.end.zxid < newest
     {
-        // The log ends before a snapshot that could not be read.
+        // The newest snapshot is corrupted and the log ends before its zxid, so data is lost. Report that snapshot.
         return Err(passed_over.swap_remove(0));
     }
     let mut has_lost_log = false;
     if let (None, Some(log_id)) = (tail.log_id, start.log_id) {
-        // A snapshot without a log, for example restored by an operator. Continue its log from there.
+        // There is a snapshot but no log, for example after a restore. Start a log after it, with its log id.
         tail.log_id = Some(log_id);
         tail.end = Position::start(log_id, start.zxid);
         has_lost_log = true;

@@ -9,7 +9,7 @@ use crate::storage::disk::Disk;
 use crate::storage::error::StorageError;
 use crate::storage::log::{LogIndex, LogRepairs, LogTail, ReplaySegment};
 
-/// Maximum number of pieces that the reader is ahead.
+/// Maximum number of pieces of the log that are read but not yet applied.
 const PIECES_AHEAD_MAX: usize = 4;
 
 /// Applies all records after `from`, and returns the end of the log.
@@ -37,7 +37,7 @@ pub(super) fn replay_log(
     }
     thread::scope(|scope| {
         let (pieces_in, pieces) = flume::bounded::<(ReplaySegment, usize)>(PIECES_AHEAD_MAX);
-        // Bounded in practice: only pieces sent through the bounded channel come back.
+        // Returns pieces for reuse. It needs no bound, because each piece first passed the bounded channel.
         let (used_in, used) = flume::unbounded::<ReplaySegment>();
         let reading = scope.spawn(move || {
             while let Some(piece) = replay.next_piece(disk)? {
@@ -56,7 +56,7 @@ pub(super) fn replay_log(
             if result.is_err() {
                 break;
             }
-            // The reader may have stopped on corruption.
+            // Ignore a closed channel: the reading thread may have stopped on corruption.
             let _ = used_in.send(piece);
         }
         drop(pieces);
@@ -64,7 +64,7 @@ pub(super) fn replay_log(
             Ok(tail) => tail,
             Err(panic) => std::panic::resume_unwind(panic),
         };
-        // Report an apply error first, because any read-ahead error is later in the log.
+        // If both threads failed, report the applying thread's error, because it is earlier in the log.
         result?;
         Ok(tail?.expect("the whole log was read, or one of the two sides failed"))
     })

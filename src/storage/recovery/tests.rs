@@ -250,7 +250,7 @@ fn damaged_snapshots_do_not_count_and_go_when_enough_good_ones_are_there() {
         disk.damage(&snapshot_name(Zxid(zxid)), |bytes| bytes[5000] ^= 1);
     }
     assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4)], 2), "the operator may want to look at them");
-    // Recovery no longer reads these snapshots, but they remain known as corrupted.
+    // This start does not read the corrupted snapshots, but their new names still mark them as corrupted.
     assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4), Zxid(5)], 0));
     assert!(!disk.files().into_keys().any(|name| name.contains("damaged")));
     assert_eq!(run(&mut disk), (vec![Zxid(4), Zxid(5), Zxid(6)], 0));

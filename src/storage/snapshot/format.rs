@@ -86,8 +86,8 @@ pub fn temporary_name(zxid: Zxid) -> String {
     format!("{}.tmp", snapshot_name(zxid))
 }
 
-/// Name of a snapshot that is being installed. Recovery ignores it, even if complete, until the log that starts from it
-/// exists.
+/// Temporary name of a snapshot from the leader while it is being installed. Recovery ignores the file, even if it is
+/// complete, until the new log that starts after the snapshot exists.
 pub fn installed_name(zxid: Zxid) -> String {
     format!("{}.install", snapshot_name(zxid))
 }

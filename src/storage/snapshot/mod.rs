@@ -11,9 +11,10 @@ pub use read::{SnapshotFrame, SnapshotReader};
 
 use crate::ids::Zxid;
 
-/// Target bytes of records per snapshot frame; a long record may exceed it. Snapshots are written in slices of this
-/// size. An append waits for at most one slice, which takes less than 100 µs to build. The value is slightly below a
-/// multiple of the block size, to leave space for the frame header and a typical last record.
+/// Target bytes of records per snapshot frame; a long record may exceed it. A snapshot is written one frame (a *slice*)
+/// at a time, between appends to the log. An append waits for at most one slice, which takes less than 100 µs to build.
+/// The value is slightly below a multiple of the block size. This leaves space for the frame header, and for the last
+/// record, which usually crosses the target.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
 /// Supplies the records of one version, which must not change while it is read.
@@ -23,8 +24,9 @@ pub trait SnapshotSource: Send {
     /// Appends whole records to `out` until it holds `budget` bytes or none are left. Returns the number added, which
     /// is 0 only at the end.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
-    /// For an installation: whether this snapshot is unrelated to the state it replaces. If so, that state is kept
-    /// instead of any state replaced earlier.
+    /// Whether this snapshot from the leader belongs to a history unrelated to the local state that it replaces. The
+    /// log core keeps the files of one replaced state for the operator, normally the oldest. If this returns `true`, it
+    /// keeps the state that is being replaced now instead.
     fn is_of_another_history(&self) -> bool {
         false
     }

@@ -39,7 +39,7 @@ pub struct SnapshotReader {
     name: String,
     file: FileId,
     judge: SnapshotJudge,
-    /// The read-ahead buffer. `ahead[used..]` starts at the offset of `judge`.
+    /// The read-ahead buffer. `ahead[used..]` starts at the file offset of the next frame that `judge` validates.
     ahead: Vec<u8>,
     /// Number of bytes in `ahead` that are already validated.
     used: usize,
@@ -131,9 +131,9 @@ impl SnapshotReader {
         Ok(None)
     }
 
-    /// The offset and length, in whole blocks, of the read needed to validate the next frame. `None` if the frame is
-    /// buffered or the file ends. Callers that must not block do this read themselves and pass the data to
-    /// [`Self::feed`].
+    /// Returns the file range (offset and length, in whole blocks) that must be read before the next frame can be
+    /// validated. Returns `None` if the frame is already buffered or the file ends. Callers that must not block read
+    /// the range themselves and pass the data to [`Self::feed`].
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if no frame begins there.

@@ -59,7 +59,7 @@ impl<E: Entry> Map<E> {
                 seen ^= unsafe { &(*leaf.cast::<Leaf<E>>().as_ptr()).entry }.touch();
             }
         }
-        // Otherwise the compiler would remove the reads.
+        // Use `seen`, or the compiler would remove the reads that do the prefetching.
         black_box(seen);
     }
 }

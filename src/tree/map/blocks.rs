@@ -15,8 +15,8 @@
 //! ```
 //!
 //! The global lists are lock-free. Batches are pushed one at a time and taken all at once, which avoids the ABA
-//! problem. As with tree nodes, memory is kept for reuse and never returned to the system. A block never changes its
-//! size class, so only short blocks are allocated here ([`LEN_MAX`]).
+//! problem. As with tree nodes, memory is kept for reuse and never returned to the system. A freed block can only be
+//! reused for the same size. To limit the memory that this wastes, only short blocks are allocated here ([`LEN_MAX`]).
 //!
 //! To let valgrind and the address sanitizer see each block, build with `--cfg zoo_map_unpooled`.
 
@@ -31,9 +31,9 @@ use super::pool::{HUGE_PAGE_LEN, chunk, system};
 /// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
 /// The longest block that this allocator serves. Longer blocks come from the system allocator, which merges adjacent
-/// free memory. That matters when data grows, because each size that a znode outgrows leaves a free block here. Without
-/// the limit, a million znodes that grow word by word to 512 bytes would leave 16 GB of unused blocks. With it, each
-/// znode leaves only 280 unused bytes.
+/// free memory. This allocator does not merge, so each size that a znode's data outgrows leaves a free block behind.
+/// Without the limit, a million znodes that grow word by word to 512 bytes would leave 16 GB of unused blocks. With the
+/// limit, each znode leaves only 280 unused bytes.
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
 /// The number of size classes. Test builds have one extra class, which normal allocations never use.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
@@ -102,7 +102,7 @@ pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
     let Some(class) = class_of(layout) else { return system(layout) };
     // SAFETY: `allocate` is not reentrant, so the thread-local state is borrowed only once.
     let own = OWN.try_with(|own| unsafe { (*own.get()).allocate(class) });
-    // An exiting thread has no thread-local state. The block later joins another thread's free list.
+    // An exiting thread has lost its state, so use the system allocator. Once freed, the block joins a free list.
     own.unwrap_or_else(|_| system(Layout::from_size_align(class * STEP, STEP).expect("a short block")))
 }
 
@@ -151,7 +151,7 @@ impl Own {
             // SAFETY: this thread has owned the batch since the swap, and both fields of its first block are
             // initialized.
             let &Free { next, next_batch } = unsafe { batch.as_ref() };
-            // The batch length is unknown, and an exact count is not needed.
+            // The batch's length is unknown, so count it as 0. `len` only limits the list's growth and may be inexact.
             (list.first, list.len, list.batches) = (next, 0, next_batch);
             return batch.cast();
         }

@@ -29,7 +29,7 @@ unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
     /// Creates an empty collection. The heap that later receives the finished maps must have this seed, and must not
-    /// have cut a version by then.
+    /// have created (cut) any version by then.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }

@@ -14,7 +14,8 @@ const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_
 
 /// Hashes bytes with a seed. All 64 bits of the result are well mixed.
 ///
-/// The result depends only on the arguments, so a replay iterates over its maps in the same order.
+/// The result depends only on the arguments. A run that is repeated with the same seed therefore iterates over its maps
+/// in the same order.
 #[inline]
 pub fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
     // Equivalent to `PrefixHasher` but takes fewer instructions, which matters because every request hashes its path.

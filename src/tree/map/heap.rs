@@ -21,8 +21,8 @@
 //! - a node in the bag of version `v` has `c <= v < r`, and no live version lies in `v < x < r`;
 //! - a node is in at most one bag, and a node reachable from a root of the current version is in none;
 //! - a long-lived snapshot therefore retains only the nodes of its own version, not those of later ones;
-//! - of these, it retains only the parts that its reader has not released ([`Pin::give_up`]). A node in a released part
-//!   leaves the bag as if the version were dead.
+//! - a reader can release parts of its version early ([`Pin::give_up`]). A node in a released part then leaves the bag
+//!   as if the version had lost its last pin.
 //!
 //! No locks are needed, because readers write only to the pin, never to the heap or the nodes. Dropping a pin
 //! decrements its count with release ordering, and [`Heap::reclaim`] reads the count with acquire ordering
@@ -59,8 +59,8 @@ impl Pin {
         self.0.version
     }
 
-    /// Releases the parts that a walk has passed. They must not be read in this version again; see the module
-    /// documentation.
+    /// Releases the parts of the map that a walk has already visited, so that their replaced nodes can be freed early.
+    /// These parts must not be read in this version again; see the module documentation.
     pub fn give_up(&self, passed: Passed) {
         // Release: all reads of these parts happen before they are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
@@ -103,21 +103,23 @@ impl Drop for Graveyard {
 /// A cut version.
 struct Version {
     number: u64,
-    /// `None` after all other pins were dropped. The version then remains until its bag is empty.
+    /// The heap's own pin of this version. `None` after all readers have dropped their pins. The version then stays in
+    /// the list until its bag is empty.
     pin: Option<Pin>,
     bag: Vec<Node>,
     /// Nodes from the bag, sorted by part. Empty until a part is released.
     parts: Vec<Vec<Node>>,
     /// The first part that may have nodes in `parts`.
     first_part: usize,
-    /// The heap was rewound to an older version. This one can still be read but cannot be a rewind target.
+    /// Whether the heap was rewound to a version older than this one. If so, this version can still be read but cannot
+    /// be a rewind target.
     abandoned: bool,
 }
 
 impl Version {
-    /// Takes a retired node that this version no longer needs, if any. A version that is still live needs all nodes
-    /// except those in released parts. Each needed node that this call examines moves from the bag to `parts` and costs
-    /// one unit of `budget`.
+    /// Takes one retired node that this version no longer needs, if there is one. A version without readers needs none
+    /// of its nodes. A version with readers needs all nodes except those in released parts. While searching, this call
+    /// moves each node that is still needed from the bag to `parts`, which costs one unit of `budget`.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -147,7 +149,7 @@ impl Version {
             if node.is_some() {
                 return node;
             }
-            // This list is not used again: later nodes of a released part are taken directly from the bag.
+            // Free the emptied list. If more nodes of this part are retired, `take` returns them straight from the bag.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -252,8 +254,8 @@ impl Heap {
                     Some(older) if node.version() <= self.versions[older].number => {
                         self.versions[older].bag.push(node);
                     }
-                    // SAFETY: by the bag invariant, the node is in no newer live version. It is no longer read in this
-                    // version. The next older live version, if any, predates it. No other bag holds it.
+                    // SAFETY: no reader can reach the node. By the bag invariant, no newer live version has it. This
+                    // version no longer reads it. All older live versions predate it. No other bag holds it.
                     _ => unsafe { self.free_retired(node) },
                 }
             }
@@ -291,8 +293,8 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // These nodes were retired after `to`, or they would be in an older version's bag. So a node is part of
-            // `to` if and only if it was created at or before `to`.
+            // These nodes were retired after version `to`; otherwise they would be in an older bag. Those created at or
+            // before `to` therefore belong to `to`. They are in use again, so remove them from the bag.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {
@@ -399,7 +401,7 @@ impl Drop for Heap {
         let left: Vec<Node> = self.versions.iter_mut().flat_map(Version::bags).flat_map(mem::take).collect();
         let mut pool = mem::replace(&mut self.pool, Pool::new());
         if left.len() < self.stats.nodes {
-            // A map was not cleared, and its handle may still be used.
+            // A map was not cleared and may still be read, so the memory of its nodes must never be freed.
             pool.leak();
         }
         assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");

@@ -197,8 +197,8 @@ impl<E: Entry> Map<E> {
         Iter::from(self, cursor)
     }
 
-    /// Returns a second handle to the same root, for a version that is being cut or an entry that is being cloned. See
-    /// the rules in the module documentation.
+    /// Returns a second handle to the same root. It is used when a version is created (cut), and when an entry with
+    /// nested maps is cloned. See the rules in the module documentation.
     pub(in crate::tree) fn share(&self) -> Self {
         Self { root: self.root, len: self.len, entries: PhantomData }
     }
@@ -597,8 +597,8 @@ fn refuse_nested<E: Entry>(old: &E) {
 /// The nodes are alive, hold entries of `E`, and are in no bag. After the call, no root of the current version may
 /// reach the newer ones.
 unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
-    // SAFETY (all): children are retired before their parent, which may be freed at once. An old node has no newer
-    // descendants, because parents are never older than their children.
+    // SAFETY (all blocks below): children are retired before their parent, which may be freed at once. Skipping an old
+    // node misses no newer descendant, because parents are never older than their children.
     match slot.child() {
         Child::Empty => {}
         Child::Leaf(leaf) => {

@@ -16,8 +16,9 @@
 //! Every node begins with the version that created it. Only the writer modifies a node, and only until that version is
 //! cut. A parent is never older than its child, because changing a child rewrites its ancestors.
 //!
-//! User-space addresses fit in 47 bits on x86-64 and 48 on AArch64. A program can ask mmap for more, but allocators do
-//! not. [`Slot::new`] checks this for every node.
+//! A slot has 48 bits for the address. That is enough, because user-space addresses fit in 47 bits on x86-64 and 48 on
+//! AArch64. A program can ask mmap for higher addresses, but allocators do not. [`Slot::new`] checks the address of
+//! every node.
 
 use std::alloc::Layout;
 use std::marker::PhantomData;
@@ -29,8 +30,9 @@ use super::part::Part;
 use super::pool::Pool;
 
 const FANOUT_BITS: u32 = FANOUT.trailing_zeros();
-/// The maximum number of branch levels. They use 48 bits of the hash, and the other 16 are the tag. Keys that agree in
-/// all 48 bits share one bucket, which then grows beyond [`BUCKET_SPLIT`].
+/// The maximum number of branch levels. Together these levels use 48 bits of the hash. The other 16 bits are the tag
+/// that is stored in a leaf's slot. Keys that agree in all 48 bits share one bucket, which cannot be split and may grow
+/// beyond [`BUCKET_SPLIT`].
 pub(super) const DEPTH_MAX: usize = (u64::BITS - TAG_BITS) as usize / FANOUT_BITS as usize;
 /// A bucket that would grow beyond this many leaves becomes a branch.
 pub(super) const BUCKET_SPLIT: usize = 30;
@@ -58,7 +60,8 @@ pub(super) fn digit(hash: u64, depth: usize) -> usize {
     (hash >> (depth as u32 * FANOUT_BITS)) as usize % FANOUT
 }
 
-/// A hash with its digits reversed, so that the first is the most significant. Sorting by rank gives trie order.
+/// Reverses the order of a hash's 4-bit digits, so that the digit used at the root becomes the most significant.
+/// Sorting entries by this *rank* puts them in the order in which a walk of the trie visits them.
 #[inline(always)]
 pub(super) fn rank(hash: u64) -> u64 {
     const LOW: u64 = 0x0f0f_0f0f_0f0f_0f0f;
@@ -135,8 +138,9 @@ impl Slot {
         (self.0.addr() >> TAG_SHIFT) as u16
     }
 
-    /// The number of leaves below this slot, determined without reading the node. For a branch the number is unknown,
-    /// so the result is a value too large for its parent to be joined into a bucket.
+    /// The number of leaves below this slot, determined without reading the node. A removal uses it to decide whether
+    /// to join a branch into a bucket. If the slot points to a branch, the number is unknown, and the result is large
+    /// enough to prevent the join.
     pub(super) fn weight(self) -> usize {
         match self.0.addr() & KIND_MASK {
             0 => 0,
@@ -187,8 +191,8 @@ pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
     /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
-    /// reuse. The sizes are chosen so that the pool can split a freed bucket, without a remainder, into leaves for
-    /// znodes (104 bytes) and for child names (16 bytes).
+    /// reuse. The pool may also split a freed bucket into leaves, which take 104 bytes for a znode and 16 bytes for a
+    /// child name. The bucket sizes are chosen so that such a split leaves no remainder.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // Only hash collisions need larger buckets.
@@ -340,8 +344,9 @@ impl Kind {
 /// Invariant: `address` points to a live node of the given `kind`.
 #[derive(Clone, Copy)]
 pub(super) struct Node {
-    /// The upper bits store the node's part, counted backwards from the last part, so that zero means the last part.
-    /// [`Slot::new`] has checked that the address does not use these bits.
+    /// The node's address. The upper bits store the number of the map part that the node belongs to (see the `part`
+    /// module). The number is counted backwards, so that zero means the last part, which is the default. [`Slot::new`]
+    /// has checked that the address does not use these bits.
     address: NonNull<u8>,
     kind: &'static Kind,
 }

@@ -24,7 +24,7 @@ use super::fanout::FANOUT;
 
 pub(super) const PARTS: usize = FANOUT * FANOUT;
 
-/// A node's position in walk order.
+/// The number of a part of the map. A walk visits the parts in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part(pub(super) u8);
 
@@ -37,13 +37,14 @@ const _: () = assert!(PARTS == u8::MAX as usize + 1);
 impl Part {
     /// A reader in this part has released nothing yet.
     pub(super) const FIRST: Self = Self(0);
-    /// Released only with the whole version. Also used for all nodes of maps without parts.
+    /// The last part, which is released only with the whole version. If a map is not divided into parts, all its nodes
+    /// belong to this one.
     pub(super) const LAST: Self = Self(u8::MAX);
 
     /// The part of a leaf.
     #[inline(always)]
     pub(super) fn of_hash(hash: u64) -> Self {
-        // The first digit is in the low bits.
+        // The first digit is in the low four bits of the hash. Swap the two digits, so that parts sort in walk order.
         Self((hash as u8).rotate_left(4))
     }
 

@@ -7,8 +7,9 @@
 //!
 //! If a free list is empty, a larger free block is split before fresh memory is used. The reason is that all buckets
 //! outgrow each size at about the same time, which leaves many free blocks of that size. Without splitting, a tree that
-//! grew to a million znodes would waste a tenth of its node memory on them. Pieces are never merged again.
-//! Fragmentation is still bounded, because blocks are split only when more nodes of a size are needed than ever before.
+//! grew to a million znodes would waste a tenth of its node memory on these blocks. The pieces of a split block are
+//! never merged again. Fragmentation is still bounded, because blocks are split only when more nodes of a size are
+//! needed than ever before.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
@@ -19,7 +20,8 @@ use std::ptr::{self, NonNull};
 
 use super::fanout::BRANCH_LEN;
 
-/// Larger nodes come from the system's allocator (buckets of colliding keys, entries of some kilobytes).
+/// The size of the largest node that the pool serves. Larger nodes come from the system allocator. Examples are buckets
+/// of colliding keys and entries of several kilobytes.
 const POOLED_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { (u64::BITS as usize - 1) * STEP };
 /// Sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
@@ -30,8 +32,9 @@ const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
 /// The huge page size on x86-64, and on AArch64 with 4 KiB base pages.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
-/// The bit of the free list for branch-sized blocks, which are never split because they will be needed again. A growing
-/// tree needs more and more branches, and each batch of writes allocates as many branches as it frees.
+/// The bit in `non_empty` for the free list of branch-sized blocks. These blocks are never split into smaller ones,
+/// because they will be needed again. A growing tree needs more and more branches, and each batch of writes allocates
+/// as many branches as it frees.
 const WHOLE: u64 = 1 << (BRANCH_LEN / STEP);
 
 const _: () = assert!(POOLED_MAX.is_multiple_of(STEP) && CHUNK_LEN_MIN > POOLED_MAX);
@@ -88,7 +91,7 @@ impl Pool {
         };
         let larger = (self.non_empty & !(WHOLE & !(1 << class))) >> class;
         if larger != 0 {
-            // The block is nearly always an exact fit.
+            // Take the smallest free block that is large enough. It is nearly always an exact fit.
             let from = class + larger.trailing_zeros() as usize;
             let block = self.pop(from);
             if from > class {
@@ -156,8 +159,8 @@ impl Pool {
     #[cold]
     fn add_chunk(&mut self) {
         if let Some(rest) = NonNull::new(self.rest).filter(|_| self.rest_len >= STEP) {
-            // SAFETY: the remainder is unused and aligned like chunks and nodes. A node did not fit, so it is shorter
-            // than the longest node.
+            // SAFETY: the remainder is unused and aligned like chunks and nodes. It is shorter than the longest node,
+            // because the requested node did not fit in it.
             unsafe { self.push(rest, self.rest_len / STEP) };
         }
         if let Some((rest, len)) = self.other_rests.pop() {
@@ -214,8 +217,8 @@ pub(super) fn chunk(len: usize) -> (NonNull<u8>, Layout) {
     let layout = Layout::from_size_align(len, align).expect("a chunk's length and alignment are in range");
     let chunk = system(layout);
     if huge {
-        // A lookup in a large tree visits scattered nodes. With small pages, page table walks cost as much as loading
-        // the nodes (measured: a third of a write). This is only a hint, so failure is harmless.
+        // Ask for huge pages. A lookup visits scattered nodes, so with small pages, page table walks cost as much as
+        // loading the nodes (measured: a third of a write's time). This is only a hint, so failure is harmless.
         // SAFETY: the range is exactly this allocation, and the advice does not change its contents.
         unsafe { libc::madvise(chunk.as_ptr().cast(), len, libc::MADV_HUGEPAGE) };
     }

@@ -271,7 +271,7 @@ mod tests {
         drop(other);
         bytes.get_mut().expect("the only owner").copy_from_slice(b"two");
         assert_eq!(*bytes, *b"two");
-        // An empty value has no bytes that another owner could observe.
+        // An empty value is mutable even when shared, because it has no bytes that another owner could observe.
         let mut empty = SharedBytes::from(&b""[..]);
         assert_eq!((empty.clone().get_mut(), empty.get_mut()), (Some(&mut [][..]), Some(&mut [][..])));
     }

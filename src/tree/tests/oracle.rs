@@ -25,7 +25,8 @@ fn records() -> Vec<TxnRecord<'static>> {
     records
 }
 
-/// Apache adds no digest to the record of a refused request.
+/// Checks that the record has the tree's digest. The record of a rejected request must have none, because Apache adds
+/// no digest to it.
 fn check_digest(tree: &Tree, record: &TxnRecord<'_>) {
     let digest = TxnDigest { version: TxnDigest::VERSION, tree: tree.view().digest() };
     let expected = (record.header.op != OpCode::ERROR).then_some(digest);

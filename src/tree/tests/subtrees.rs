@@ -18,7 +18,7 @@ fn delete(tree: &mut Tree, path: &str) {
     apply(tree, OpCode::DELETE, &Txn::Delete { path: path.into() });
 }
 
-/// `/a/b` has one child too few to be large.
+/// A tree in which `/a/b` needs one more child to count as a large subtree.
 fn grown() -> Tree {
     let mut tree = Tree::new(OPTIONS);
     ["/a", "/a/b", "/zookeeper/quota/a"].iter().for_each(|path| add(&mut tree, path, b""));
@@ -26,12 +26,13 @@ fn grown() -> Tree {
     tree
 }
 
-/// The counts that a reader gets without a descent.
+/// The descendant counts that the view stores for large subtrees. A reader gets them without visiting any descendant.
 fn large(view: &View) -> BTreeSet<u32> {
     view.large.iter().map(|large| large.count).collect()
 }
 
-/// A descent would panic here, because the znodes below the top are missing.
+/// The test removes the children of `/a/b` from the znode map but leaves them listed in their parent. Any code that
+/// visited them would therefore panic.
 #[test]
 fn a_new_quota_and_a_large_count_visit_no_descendant() {
     let mut tree = grown();

@@ -116,7 +116,7 @@ impl Leader {
         if self.phase != LeaderPhase::Established {
             return;
         }
-        // Proposals after a reconfiguration need a different quorum.
+        // Commit in steps, because the proposals after a reconfiguration need a different quorum.
         while self.retires_at_tick.is_none() && self.commit_up_to_a_reconfiguration() {}
         if self.retires_at_tick.is_some() {
             return;
@@ -127,7 +127,7 @@ impl Leader {
         self.answer_questions();
     }
 
-    /// Returns whether it committed a reconfiguration.
+    /// Commits the acknowledged proposals, but stops after a reconfiguration. Returns whether it committed one.
     fn commit_up_to_a_reconfiguration(&mut self) -> bool {
         let mut acks = vec![(self.durable, self.options.my_id)];
         acks.extend(self.links.values().filter(|link| link.has_joined()).map(|link| (link.acked, link.server)));
@@ -136,15 +136,15 @@ impl Leader {
             self.outstanding.iter().take_while(|proposal| proposal.zxid <= held).filter(|proposal| proposal.ends_batch);
         let Some(through) = whole.last().map(|proposal| proposal.zxid) else { return false };
         let reconfigures = self.reconfiguration == Some(through);
-        // The next leader is chosen by how far each learner has acknowledged beyond the reconfiguration.
+        // If the leader must change, its successor is the voter that has acknowledged the most proposals.
         let designated = reconfigures.then(|| self.designated_leader(through));
         while let Some(Proposal { zxid, record, .. }) =
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
         {
             self.outstanding_bytes -= record.len();
-            // A quorum acknowledged this proposal, which confirms every sync that arrived before it. Answer those syncs
-            // first, because Apache's learners expect responses in request order. If a later write's COMMIT precedes
-            // the SYNC, such a learner stops answering all its clients.
+            // A quorum's ACK of this proposal proves that this server still leads, so all earlier syncs can be
+            // answered. They must be answered before the COMMIT: an Apache learner expects responses in request order,
+            // and otherwise stops answering all its clients.
             self.answer_syncs_while(|sync| sync.after < zxid);
             let activates = designated.filter(|_| zxid == through);
             for (id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {

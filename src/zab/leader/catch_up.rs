@@ -31,8 +31,9 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
-/// Once this much live traffic is queued for a learner, its keep-alive pings no longer extend the deadline for its ACK
-/// of NEWLEADER.
+/// Limit on the live traffic queued for a learner that has not acknowledged NEWLEADER yet. Below the limit, the
+/// learner's keep-alive pings extend the deadline for that ACK. At the limit they no longer do, so that the queue
+/// cannot grow forever.
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
@@ -110,7 +111,7 @@ impl Leader {
     }
 
     fn send_log(&mut self, id: LinkId, after: Zxid, history: &History) {
-        // A quorum may have committed records that are not on this server's disk yet.
+        // Stop at this server's durable zxid: other servers may have committed records that its log still lacks.
         let through = history.last_record().min(self.durable);
         if let Some(link) = self.links.get_mut(&id) {
             link.is_waiting = through <= after;
@@ -132,7 +133,7 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // No proposals exist before the term begins, so there is no need to pause.
+        // Pause only untrusted non-members, and only once established: before that, there is no live traffic.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {
@@ -179,7 +180,7 @@ impl Leader {
     /// Checks that there is no gap between the history and the uncommitted proposals.
     pub(super) fn assert_is_committed(&self, history: &History) {
         let expected = if self.committed.counter() == 0 { self.summary.last } else { self.committed };
-        // `last_processed` may also be the start of an earlier epoch in which nothing was proposed.
+        // Compare `last_record`, because `last_processed` may be the start of an earlier epoch without proposals.
         assert!(
             history.last_record() == expected,
             "the tree is at {} while the leader committed {}: every Commit is carried out before the next packet",

@@ -28,7 +28,7 @@ impl Leader {
         if self.keeps_waiting(now, id, server, packet) {
             return Ok(());
         }
-        // The server has abandoned any older link.
+        // A server that reconnects has abandoned its older link, so close that link.
         let old = self.links.iter().find(|(_, link)| link.stage > Handshake::Greeting && link.server == server);
         if let Some(old) = old.map(|(old, _)| *old) {
             self.close(old, format!("server {} reconnected", server.0));
@@ -36,7 +36,7 @@ impl Leader {
         let has_vote = self.options.decides_term(server, observer);
         let is_collecting = self.phase == LeaderPhase::CollectingEpochs;
         if is_collecting && self.options.is_member(server) {
-            // Check voters too, because any peer that reaches the port can claim to be a voter.
+            // Check even a voter's epoch, because any peer that reaches the port can claim to be a voter.
             Self::check_leap(server, accepted, self.own_epoch)?;
         }
         let link = self.links.get_mut(&id).expect("packet() has found it");
@@ -101,8 +101,9 @@ impl Leader {
         Ok(server)
     }
 
-    /// If the leader's history has no id yet, adopts a member's id. The id can be missing after an Apache server or an
-    /// earlier release was leader. A new id would force that member to fetch a full snapshot.
+    /// If the leader's history has no id yet, adopts the id that a member reports. The id can be missing after an
+    /// Apache server or an earlier release was leader. If the leader generated a new id instead, that member would have
+    /// to fetch a full snapshot.
     ///
     /// The leader does not adopt the id of a history that began empty or with a restore, because its own data may be older and unrelated.
     fn take_name(&mut self, told: HistoryId) {
@@ -139,7 +140,7 @@ impl Leader {
         for id in waiting {
             self.say_epoch(now, id);
         }
-        // No learner can have answered yet, so none waits to be synchronised.
+        // Ignore the result: no learner can have sent ACKEPOCH yet, so there is none to synchronize.
         self.try_finish_election(now);
     }
 
@@ -174,7 +175,7 @@ impl Leader {
             return Ok(());
         }
         link.stage = Handshake::AwaitEpochQuorum;
-        // -1 means that the learner does not count: it accepted this epoch before, perhaps from another leader.
+        // A current epoch of -1 means "do not count me", for example because the learner accepted this epoch before.
         let theirs = u32::try_from(current).ok().map(|current| Summary { current: Epoch(current), last: packet.zxid });
         let ahead = theirs.filter(|theirs| *theirs > self.summary);
         if theirs.is_some() && packet.zxid >= Zxid::ZERO && self.options.decides_term(server, observer) {
@@ -191,10 +192,11 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether a quorum has promised the epoch, and the leader has every record that a quorum may have acknowledged
-    /// before. Normally only servers that are not ahead of the leader count. A server with a longer history counts only
-    /// if the quorum of the proposed configuration needs it, and its extra records are then truncated. There is no such
-    /// exception for the committed configuration, because its voters can become leader themselves.
+    /// Whether a quorum has promised the epoch, and the leader has every record that an earlier quorum may have
+    /// acknowledged. Normally a server counts only if it is not ahead of the leader. The exception is a server that the
+    /// quorum of the proposed configuration needs: it counts despite its longer history, and its extra records are
+    /// truncated. The committed configuration has no such exception, because a voter with a longer history can become
+    /// leader itself.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -205,9 +207,10 @@ impl Leader {
 
     /// Whether this leader's history ends before the record of the proposed configuration, in the same epoch.
     ///
-    /// Suppose that this is true, and that a quorum of the committed configuration is not ahead of this leader. That
-    /// quorum has then acknowledged neither the reconfiguration record nor a later leader. So the reconfiguration never
-    /// took effect, and the proposed members cannot have committed anything on their own.
+    /// If so, the leader may truncate the longer histories of proposed members, provided that a quorum of the committed
+    /// configuration is not ahead of this leader. That quorum has acknowledged neither the reconfiguration record nor a
+    /// later leader. So the reconfiguration never took effect, and the proposed members cannot have committed anything
+    /// on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version

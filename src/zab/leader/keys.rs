@@ -66,7 +66,7 @@ impl Leader {
             return is_any(KeyUse::Unused).then_some(KeyPlan::Use);
         }
         if is_any(KeyUse::InUse) {
-            // A learner still uses a key that this leader's history lacks: it came from a server without key support.
+            // A learner uses a key that this leader lacks, because its history came from a server without key support.
             return Some(KeyPlan::Withdraw);
         }
         let may_come_back = self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.init_timeout());
@@ -101,7 +101,7 @@ impl Leader {
         let ticks = |count| Duration::from_millis(self.options.tick_ms) * count;
         match (self.phase, self.keys.is_in_use) {
             (LeaderPhase::Established, true) => None,
-            // The waiting server may be needed for the quorum.
+            // Wait only one tick, because the leader may need the waiting server for its quorum.
             (LeaderPhase::CollectingEpochs, true) => Some(self.started + ticks(1)),
             (_, true) => Some(self.started + ticks(3)),
             (_, false) => Some(

@@ -74,8 +74,8 @@ pub(super) struct Link {
     pub(super) pings: VecDeque<(u64, u64)>,
     /// Sessions that have moved to another server, for the next ping: the learner closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// The value of the leader's `proposed_bytes` up to which proposals are known to have left this link's queue. The
-    /// difference between the two estimates the link's backlog.
+    /// Progress of this link's send queue: the proposals counted in the leader's `proposed_bytes` up to this value are
+    /// known to have been sent. `proposed_bytes` minus this value estimates the link's backlog.
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
@@ -128,8 +128,8 @@ impl Link {
         Some(packet)
     }
 
-    /// Records a lease request. Dropping a request is safe: the learner matches each answer with its oldest open
-    /// request, so its lease can only start earlier.
+    /// Records a lease request, or drops it if too many are unanswered. Dropping is safe, because the learner matches
+    /// each answer with its oldest unanswered request. Its lease then starts earlier, and so also ends earlier.
     pub(super) fn asked(&mut self, now: Instant) {
         if self.questions.len() < QUESTIONS_MAX {
             self.questions.push_back(now);

@@ -15,10 +15,11 @@
 //! ([`Leader::promised_beyond`]). Stepping down and choosing a later epoch are always safe. A member that keeps
 //! reporting higher epochs causes at most one election per initLimit. A non-member causes none.
 //!
-//! A leader can establish its epoch even if it needs a member with a longer history for its quorum. This requires that
-//! every possible quorum contains a server that is not ahead of the leader. Then no quorum can have acknowledged the
-//! member's extra records, and they are truncated. The case arises with a member that a proposed configuration adds.
-//! That member cannot become leader itself, because the voters do not know it yet (seed 1250 of the simulator).
+//! A leader can establish its epoch even if its quorum needs a member with a longer history. This is allowed only if
+//! every possible quorum contains a server that is not ahead of the leader. In that case no quorum can have
+//! acknowledged the member's extra records, so they are safely truncated. The case arises when a proposed configuration
+//! adds the member. That member cannot become leader itself, because the voters do not know it yet (seed 1250 of the
+//! simulator).
 //!
 //! A SYNC is answered only after a quorum has answered a ping sent after it. So a leader that was replaced without
 //! noticing answers no SYNC, and a read after a sync is linearizable.
@@ -446,7 +447,7 @@ impl Leader {
                 let identities = packet.authinfo.unwrap_or_default();
                 self.act(LeaderAction::Request { link: id, request, identities });
             }
-            // Apache logs a warning and continues.
+            // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
         }
         Ok(())
@@ -456,7 +457,7 @@ impl Leader {
     pub fn revalidated(&mut self, link: LinkId, session: SessionId, valid: bool) {
         if let Some(entry) = self.links.get_mut(&link).filter(|link| link.stage == Handshake::Serving) {
             if valid {
-                // The session has returned to this learner. Otherwise the next ping would close its new connection.
+                // The session is back on this learner. Drop the "moved" notice, which would close its new connection.
                 entry.moved.retain(|moved| *moved != session);
             }
             let data = revalidated_to_bytes(session, valid);
@@ -546,7 +547,7 @@ impl Leader {
             return None;
         }
         if self.phase == LeaderPhase::Established {
-            // Half a tick is precise enough for all other deadlines.
+            // The leader wakes every half tick to ping, which is often enough to check all other deadlines.
             return self.next_half_tick;
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);

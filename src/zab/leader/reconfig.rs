@@ -97,9 +97,9 @@ impl Leader {
     }
 
     /// Sets whether this server is still saving a configuration. A learner may use a `sync` to ask whether a quorum has
-    /// saved a reconfiguration. Normally a ping round answers that question, but every round counts this server as part
-    /// of the quorum. That is wrong while this server is still saving. During that time, a `sync` is answered only
-    /// after a quorum has logged a later proposal.
+    /// saved a reconfiguration. Normally the leader answers a `sync` after a ping round. But a ping round always counts
+    /// the leader as part of the quorum, which is wrong while the leader is still saving. So during that time, a `sync`
+    /// is answered only after a quorum has logged a later proposal.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
@@ -134,7 +134,7 @@ impl Leader {
         let my_id = self.options.my_id;
         let is_same_place = match (quorum_addresses(present, my_id), quorum_addresses(newest, my_id)) {
             (Some(before), Some(after)) => before == after,
-            // The previous configuration has no address for this server, but the learners have reached it anyway.
+            // No earlier address to compare with. The learners have reached this server, so treat it as not moved.
             (None, Some(_)) => true,
             (_, None) => false,
         };

@@ -30,7 +30,7 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // This stranger ranks higher: it already has the snapshot, and times out unless the rest arrives soon.
+            // Rank a resuming stranger higher: it has the snapshot, and times out unless the rest arrives soon.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }

@@ -75,8 +75,9 @@ impl Leader {
     ///   they abort synchronization with an incomplete tree, and may later lead with it (ZOOKEEPER-4394,
     ///   ZOOKEEPER-4712). With 3.8.0 we saw this lose acknowledged writes.
     /// - While a reconfiguration of this term is uncommitted, NEWLEADER carries the active configuration, and the
-    ///   reconfiguration must follow it. A learner activates NEWLEADER's configuration at UPTODATE (seed 1319 of the
-    ///   simulator), and keeps the last one received as last seen.
+    ///   reconfiguration must follow it. NEWLEADER cannot carry the proposed configuration, because the learner would
+    ///   activate it at UPTODATE (seed 1319 of the simulator). The proposal cannot come first either, because the
+    ///   learner keeps whichever configuration arrives last as its last seen configuration.
     pub(super) fn synchronise(&mut self, now: Instant, id: LinkId, history: &History) {
         self.assert_is_committed(history);
         let last_processed = history.last_processed();
@@ -105,7 +106,7 @@ impl Leader {
             SyncPlan::Snap => {
                 self.send(id, QuorumPacket::new(PacketType::SNAP, last_processed));
                 self.act(LeaderAction::SendSnapshot { link: id, zxid: last_processed });
-                // Many records may be committed while the snapshot is being sent.
+                // Wait until the snapshot is sent, then catch up with the records committed in the meantime.
                 self.note_sent(id, last_processed);
                 return self.act(LeaderAction::TellWhenSent { link: id });
             }
@@ -174,8 +175,8 @@ mod tests {
         assert_eq!(plan(&ring, zxid(6, 0), false), diff(zxid(6, 0), zxid(6, 0)));
         assert_eq!(plan(&ring, max, false), diff(max, max));
         assert_eq!(plan(&ring, zxid(4, 2), false), trunc(max));
-        // No record can be missing between the last record and the leader's zxid, but Apache also sends a snapshot
-        // here.
+        // A DIFF would be safe here, because no record lies between the last record and the leader's zxid. The leader
+        // sends a snapshot only because Apache does.
         assert_eq!(plan(&ring, zxid(5, 0), false), SyncPlan::Snap);
     }
 

@@ -370,7 +370,7 @@ fn zk3104_zk4394_history_goes_before_new_leader_and_live_traffic_behind_it() {
     // Commits may come before UPTODATE.
     assert_eq!(kinds(&feed(&mut leader, A, ack(first)), B), [PacketType::COMMIT]);
 
-    // A snapshot's body goes out between SNAP and all else.
+    // A snapshot's body is sent directly after SNAP, before any other packet.
     leader.link_opened(NOW, C);
     let history = {
         let mut history = history();
@@ -465,7 +465,8 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
     assert_eq!(feed(&mut leader, B, ack(first)).last(), Some(&LeaderAction::Commit { through: first }));
 }
 
-/// ZOOKEEPER-2789 proposed longer counters instead.
+/// The leader steps down before the zxid counter overflows (ZOOKEEPER-1277). ZOOKEEPER-2789 proposed a longer counter
+/// instead.
 #[test]
 fn zk1277_zk2789_the_leader_steps_down_before_the_counter_overflows() {
     let mut leader = established();
@@ -511,7 +512,7 @@ fn every_wait_for_a_quorum_is_bounded() {
         leader.tick(late);
         assert!(steps_down(&actions(&mut leader), words));
     }
-    // The wait for a learner is bounded too.
+    // A learner that connects but sends nothing also times out.
     let mut leader = established();
     leader.link_opened(NOW, B);
     leader.next_half_tick = None;
@@ -521,8 +522,8 @@ fn every_wait_for_a_quorum_is_bounded() {
     assert!(is_closed(&actions(&mut leader), B, "Greeting"));
 }
 
-/// The votes that elected the leader may be stale. It starts a new election sooner than Apache's leader, and waits
-/// longer each time.
+/// If no voter connects, the votes that elected the leader may be stale. So the leader starts a new election sooner
+/// than Apache's leader would. Each further attempt waits longer.
 #[test]
 fn a_leader_to_whom_nobody_comes_is_impatient() {
     let impatient = |epoch_patience_ms| {
@@ -535,7 +536,7 @@ fn a_leader_to_whom_nobody_comes_is_impatient() {
     leader.tick(soon);
     assert!(steps_down(&actions(&mut leader), "for an epoch from a quorum"));
     assert_eq!(impatient(1 << 60).timer(), Some(NOW + Duration::from_secs(20)), "never longer than initLimit");
-    // The disk and the connected learners may be slow.
+    // Once a quorum has connected, the short timeout no longer applies: disks and learners may be slow.
     let mut leader = impatient(4000);
     leader.link_opened(NOW, A);
     feed(&mut leader, A, follower_info(2, 4));
@@ -630,7 +631,8 @@ fn no_room_is_made_for_strangers_and_for_promises_out_of_reach() {
     assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
 }
 
-/// Without these limits, any peer that reaches the quorum port could exhaust the epochs.
+/// A member may raise the epoch only a little, and a non-member not at all. Otherwise any peer that reaches the quorum
+/// port could exhaust the epochs.
 #[test]
 fn a_member_raises_the_epoch_a_little_only_and_a_stranger_not_at_all() {
     let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
@@ -706,7 +708,7 @@ fn a_follower_that_does_not_acknowledge_is_closed_after_sync_limit() {
     let first = propose(&mut leader, 1);
     feed(&mut leader, A, ack(first));
     let late = NOW + Duration::from_secs(10);
-    // Both learners still answer pings.
+    // Both learners still answer pings, but only the one on link A has acknowledged the proposal.
     leader.packet(late, A, packet(PacketType::PING, START), &history());
     leader.packet(late, B, packet(PacketType::PING, START), &history());
     leader.tick(late);
@@ -835,7 +837,7 @@ fn the_oldest_silent_connection_gives_way_then_the_oldest_stranger_and_never_a_m
     assert_eq!(actions(&mut leader), []);
     join(&mut leader, C, follower_info(3, 4), zxid(4, 7), &history());
     assert!(leader.has_link(A) && leader.has_link(B) && leader.has_link(C) && !leader.has_link(LinkId(10)));
-    // All of them have identified themselves.
+    // The silent links now identify themselves as observers that are in no configuration.
     for link in 11..10 + LINKS_MAX as u32 - 2 {
         feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 1000 + i64::from(link), 4));
     }
@@ -934,7 +936,7 @@ fn the_lease_counts_from_when_the_pings_were_sent_that_a_quorum_answered() {
     leader.tick(NOW + tick);
     actions(&mut leader);
     assert_eq!(leader.serves_until(), NOW + lease, "nobody has answered");
-    // The process is suspended, so the answer is old.
+    // The answer arrives late, as after a suspension. The lease still starts when the ping was sent.
     let woken = NOW + tick * 10;
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     actions(&mut leader);
@@ -964,7 +966,8 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     }
 }
 
-/// The leader must answer at once, because the learner's clients are waiting.
+/// A leader that was just confirmed by a quorum answers a lease request at once, because the learner's clients are
+/// waiting.
 #[test]
 fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease() {
     let question = || {
@@ -984,7 +987,7 @@ fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease(
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     assert_eq!(actions(&mut leader), std::slice::from_ref(&answer));
-    // The leader still has its lease, but the learner's would last much longer. One ping round serves all requests.
+    // The leader's lease is too old to base a learner's lease on, so it pings first, once for both requests.
     let later = woken + Duration::from_millis(600);
     for pings in [vec![PacketType::PING], vec![]] {
         leader.packet(later, A, question(), &history());

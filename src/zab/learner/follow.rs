@@ -80,12 +80,13 @@ impl Learner {
             | PacketType::TRUNC
             | PacketType::NEWLEADER
             | PacketType::LEADERINFO => Err(Refusal::protocol(format!("unexpected packet {kind:?} while following"))),
-            // Apache logs a warning and continues.
+            // Ignore other packet types. Apache's learner also keeps following, and only logs a warning.
             _ => Ok(()),
         }
     }
 
-    /// A gap means that records were lost, so the learner reconnects to get them (ZOOKEEPER-1208, ZOOKEEPER-4925).
+    /// Checks that a proposal directly follows the last appended record. A gap means that records were lost, so the
+    /// learner reconnects to get them (ZOOKEEPER-1208, ZOOKEEPER-4925).
     fn check_follows(&self, zxid: Zxid) -> Result<(), Refusal> {
         if zxid.epoch() != self.epoch {
             Err(Refusal::protocol(format!("proposal {zxid} is not in the leader's epoch {:#x}", self.epoch.0)))

@@ -58,7 +58,7 @@ impl Learner {
             return Err(Refusal::protocol(why));
         }
         if epoch > EPOCH_MAX {
-            // An accepted epoch is permanent, and no leader could choose a later one than this.
+            // Accepting an epoch cannot be undone, and no later leader could choose a higher one than this.
             return Err(Refusal::protocol(format!(
                 "the leader's epoch {:#x} exceeds the maximum {:#x}",
                 epoch.0, EPOCH_MAX.0
@@ -75,8 +75,8 @@ impl Learner {
         Ok(())
     }
 
-    /// Keeps a peer at the leader's address from exhausting the epochs. A server that has never accepted an epoch may
-    /// join any ensemble.
+    /// Rejects an epoch that is far beyond the last known one. Otherwise any peer at the leader's address could exhaust
+    /// the epochs. A server that has never accepted an epoch skips the check, because it may join any ensemble.
     fn check_leap(&self, epoch: Epoch) -> Result<(), Refusal> {
         let known = self.accepted.max(self.options.reported_epoch);
         if self.accepted == Epoch(0) || epoch.is_in_reach_of(known) {
@@ -88,8 +88,9 @@ impl Learner {
         )))
     }
 
-    /// Whether only one of this server and its leader has been restored from some snapshot file. The two must not join,
-    /// because that would either undo the restore, or replace the data of a member that the operator has not chosen.
+    /// Whether the operator has restored either this server or its leader from a snapshot file, but not both from the
+    /// same file. This server must then not follow the leader. Following would either undo this server's restore, or
+    /// overwrite this server with restored data although the operator did not ask for that.
     pub fn awaits_restore(&self) -> bool {
         let (own, leaders) = (self.options.history, self.leaders_history);
         own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
@@ -103,10 +104,10 @@ impl Learner {
     /// Whether this server's data may belong to a different history than the leader's, so that zxids cannot be
     /// compared.
     ///
-    /// Records of epoch 0 come from a standalone server, and two such servers have different records with the same
-    /// zxids. Otherwise the history ids decide. Data from Apache or from earlier releases has no id. Such data is
-    /// suspect if the leader's history began empty or with a restore under one of our leaders, because all followers of that leader
-    /// received the id.
+    /// Normally the history ids decide, but there are two special cases. First, records of epoch 0 come from a
+    /// standalone server, and two such servers have different records with the same zxids. Second, data from Apache or
+    /// from earlier releases has no id. Such data is suspect if one of our leaders started the leader's history, either
+    /// empty or from a restore. Every server that shares that history has received its id.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);

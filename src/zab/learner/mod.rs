@@ -210,7 +210,7 @@ pub struct Learner {
     leaders_configuration: Option<Bytes>,
     /// NEWLEADER's configuration is being saved.
     awaits_configuration: bool,
-    /// The ACK of UPTODATE waits for [`Learner::history_is_proven`].
+    /// Whether the ACK of UPTODATE is held back until the caller calls [`Learner::history_is_proven`].
     owes_proof: bool,
     /// Packets that wait for the disk.
     inbox: VecDeque<QuorumPacket>,

@@ -20,10 +20,10 @@ use crate::wire::txn::TxnRecord;
 use crate::zab::{INSTALLING, follows};
 
 impl Learner {
-    /// DIFF, TRUNC or SNAP.
+    /// Handles the packet that starts synchronization: DIFF, TRUNC or SNAP.
     pub(super) fn sync_plan(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
         let zxid = packet.zxid;
-        // A zxid beyond the leader's epoch would win every later election.
+        // Reject a zxid beyond the leader's epoch: with it, this server would win every later election.
         if zxid < Zxid::ZERO || zxid.epoch() > self.epoch {
             return Err(Refusal::protocol(format!("{:?} of {zxid} in epoch {:#x}", packet.kind, self.epoch.0)));
         }
@@ -151,7 +151,7 @@ impl Learner {
             | PacketType::TRUNC
             | PacketType::SNAP
             | PacketType::LEADERINFO => Err(Refusal::protocol(format!("unexpected packet {:?}", packet.kind))),
-            // Pings are answered from UPTODATE on, as by Apache's learner.
+            // Ignore other packets, including pings. Like Apache's learner, this one answers pings only after UPTODATE.
             _ => Ok(()),
         }
     }
@@ -169,9 +169,10 @@ impl Learner {
         )))
     }
 
-    /// Whether NEWLEADER's configuration is an uncommitted proposal of this term, which an Apache leader sends to
-    /// joining learners. Only COMMITANDACTIVATE may activate it. A learner that activated it at UPTODATE would vote and
-    /// be counted without a quorum of the previous configuration (seed 1319 of the simulator).
+    /// Whether NEWLEADER's configuration was proposed in this term and is still uncommitted. An Apache leader sends
+    /// such a configuration to joining learners. Only COMMITANDACTIVATE may activate it. If the learner activated it at
+    /// UPTODATE, the learner would vote under a configuration that no quorum of the previous one has accepted (seed
+    /// 1319 of the simulator).
     ///
     /// A configuration whose version is from any other epoch is not such a proposal, because the start of this term
     /// activates it. Either an earlier term proposed it, or the configuration files were kept when the data was wiped.
@@ -190,7 +191,7 @@ impl Learner {
     fn sync_proposal(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
         let record = record_of(zxid, data)?;
         if zxid <= self.base {
-            // An Apache leader may take its snapshot after choosing the records to send, so the two can overlap.
+            // Skip a record that this server has. An Apache leader's snapshot can overlap the records sent after it.
             return Ok(());
         }
         let last = self.last_queued();

@@ -162,7 +162,7 @@ fn members_join_only_if_both_or_neither_were_restored() {
     use crate::wire::quorum::LeaderInfo;
     let (old, unknown) = (HistoryId(7), HistoryId::UNKNOWN);
     let [restored, other] = [1 << 60, 2 << 60].map(|file| old.after_restore(file, true));
-    // The result is `None` for a refusal, or whether the learner needs a snapshot.
+    // `expected` is `None` if the learner refuses to join. Otherwise it says whether a snapshot is needed.
     for (history, is_newly_restored, leaders, expected) in [
         (restored, true, restored, Some(false)),
         (restored, true, old, None),
@@ -425,7 +425,7 @@ fn zk3642_zk2872_a_snapshot_is_installed_before_anything_follows_and_a_part_of_o
     let mut learner = registered(false);
     let caused = feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
     assert_eq!(caused, [LearnerAction::ReceiveSnapshot { zxid: zxid(4, 20) }]);
-    // The transfer is interrupted, and the learner has requested no disk operation.
+    // An interrupted transfer leaves the disk untouched: the learner only abandons the leader.
     learner.closed();
     assert!(is_abandoned(&actions(&mut learner), "closed"));
 
@@ -687,7 +687,8 @@ fn an_epoch_that_has_no_next_is_refused() {
     }
 }
 
-/// Without this limit, any peer at the leader's address could exhaust the epochs of all members.
+/// A leader alone may raise a learner's epoch only a little. Otherwise any peer at the leader's address could exhaust
+/// the epochs of all members.
 #[test]
 fn one_leader_alone_raises_the_epoch_a_little_only() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {
@@ -706,7 +707,7 @@ fn one_leader_alone_raises_the_epoch_a_little_only() {
     assert!(follows(0, 0, late + 1), "a new server may join any ensemble");
 }
 
-/// Like an epoch, the version of a configuration never decreases.
+/// A configuration's version never decreases, so no later leader could replace one with a far too high version.
 #[test]
 fn a_configuration_that_no_leader_can_replace_is_refused() {
     for (epoch, is_good) in [(EPOCH.0 + Epoch::LEAP_MAX, true), (EPOCH.0 + Epoch::LEAP_MAX + 1, false)] {
@@ -780,7 +781,8 @@ fn a_lagging_learner_loses_its_lease() {
     assert_eq!(questions, crate::zab::QUESTIONS_MAX);
 }
 
-/// The leader does not even ping, as if its `tickTime` were much longer.
+/// The learner renews its lease on its own timer. The leader in this test sends no pings, as if its `tickTime` were
+/// much longer.
 #[test]
 fn the_lease_has_no_gaps_if_answers_take_a_tick() {
     let (step, tick) = (Duration::from_millis(100), Duration::from_secs(2));

@@ -261,7 +261,7 @@ impl Cluster {
                 if idle >= 3 {
                     return;
                 }
-                // The cluster must make progress from here, too.
+                // The servers agree. Check that the cluster can still serve writes and syncs.
                 self.some_client_writes();
                 self.some_client_syncs();
                 idle += 1;
@@ -337,7 +337,7 @@ impl Cluster {
         let now = self.now;
         let is_end = matches!(message, Message::Closed);
         if is_end && let Some(wire) = self.wires.get_mut(&id) {
-            // Messages in flight from this end are lost, except for its own close notification.
+            // The receiver closes its end too, so its messages in flight are lost, except for the close notification.
             let back = if to_leader { &mut wire.to_learner } else { &mut wire.to_leader };
             back.retain(|message| matches!(message, Message::Closed));
         }
@@ -681,7 +681,7 @@ impl Cluster {
     fn restart_node(&mut self, id: ServerId) {
         let node = self.node(id);
         node.log.clone_from(&node.disk.log);
-        // After a restart, any prefix of the log may be applied. The next leader decides which.
+        // Start with an empty tree. Synchronization with the next leader decides how much of the log to apply.
         node.applied = 0;
         node.role = Role::Looking;
     }

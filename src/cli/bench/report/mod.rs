@@ -57,7 +57,7 @@ fn checked(run: Value) -> Result<Value, String> {
 }
 
 fn page(title: &str, runs: Vec<Value>) -> String {
-    // Only "</" and "<!--" can end a script element or change how it is parsed.
+    // Escape every "<", because "</" or "<!--" in the data could end the script element or change how it is parsed.
     let data = Value::Array(runs).to_string().replace('<', "\\u003c");
     // Substitute in a single pass, because the data may itself contain "@SCRIPT@".
     let mut page = String::new();

@@ -12,8 +12,8 @@ use crate::zab::WAITING_BYTES_MAX;
 /// MiB, `zab::history`), so that a learner with a slow disk can join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The higher limit that applies until the log has caught up for the first time. The records that were queued during a
-/// long disk operation arrive all at once.
+/// The limit for records that wait for log space, until the log has caught up for the first time. It is higher than the
+/// normal limit, because the records that were queued during a long disk operation arrive all at once.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
 /// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot
@@ -36,8 +36,8 @@ impl Backlog {
     pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.open.push(zxid, record);
         self.open_records += 1;
-        // Split the batch: a whole backlog can arrive in one turn, and the log never offers more than two segments of
-        // space.
+        // Limit the batch size, or the batch might never fit. A whole backlog can arrive in one turn, but the log never
+        // offers more than two segments of space.
         if self.open.cost() >= BATCH_COST_MAX {
             self.hold_open();
         }
@@ -45,7 +45,7 @@ impl Backlog {
 
     fn hold_open(&mut self) {
         let records = std::mem::take(&mut self.open_records);
-        // A new builder needs a buffer, and this is called in every turn.
+        // Skip an empty batch. This runs in every turn, and replacing the builder would allocate a new buffer.
         if records > 0 {
             self.held.extend(std::mem::take(&mut self.open).finish().map(|batch| (batch, records)));
         }
@@ -54,7 +54,7 @@ impl Backlog {
     /// Hands the turn's records to the log, as far as they fit. Returns false if the backlog exceeds its limit.
     #[must_use]
     pub(super) fn flush(&mut self, core: &mut Core, is_serving: bool) -> bool {
-        // While batches wait, records merge into large batches, because the log's inbox holds only a few.
+        // While batches wait, let the open one grow. The log's inbox holds only a few batches, so they must be large.
         if self.held.is_empty() {
             self.hold_open();
         }

@@ -86,8 +86,8 @@ impl Forwarding {
                 } else {
                     self.waiting.push(write.session, waiting);
                 }
-                // There is no need to wait for an earlier `sync` of this client. Its response arrives before the
-                // commits of later writes, and reads in between see the state before those writes.
+                // Forward the write even if the client has a `sync` pending. The leader answers the `sync` before it
+                // commits the write, so reads between the two still see the state before the write.
                 let (body, identities) = (Bytes::copy_from_slice(request.body), write.identities.to_vec());
                 zab.request(write.session, write.xid.0, write.op, body, identities);
             }
@@ -117,7 +117,7 @@ impl Forwarding {
     /// state before the record.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A close that takes several transactions begins with a createSession record, so check for that too.
+        // A session close that takes several transactions starts with a createSession record, so match that too.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);
@@ -213,7 +213,7 @@ impl Forwarding {
     pub(super) fn handle_revalidated(&mut self, core: &mut Core, session: SessionId, is_valid: bool) {
         let Some(Returning { connection, timeout_ms, is_checked }) = self.take_returning(session) else { return };
         if !is_checked && !is_valid {
-            // Leave the session alone: it may be alive, with its real client connected here.
+            // The password was unverified, so change nothing: the session's real client may be connected here.
             return core.reply(connection, ReplyKind::Refused);
         }
         if !is_checked {
@@ -224,7 +224,7 @@ impl Forwarding {
             // connection.
             self.waiting.forget_requests(session);
         } else {
-            // No closeSession will clean up this entry, and anybody can ask for sessions that never existed.
+            // Remove the session's entry now. No closeSession will, and any client can send made-up session ids.
             self.waiting.forget(session);
         }
         let now = core.now().instant;

@@ -37,16 +37,17 @@ impl Reconfiguration {
     /// the client's session. The caller must then send a `sync` with that session id, to learn when a quorum has saved
     /// the configuration. The client's response waits for that `sync`.
     ///
-    /// The leader answers the `sync` when a quorum has answered a later ping or acknowledged a later proposal. Members
-    /// do either only after saving the configuration. If the leader changes, no `sync` is sent, because the new leader
-    /// could not give that confirmation.
+    /// The `sync` confirms the save because the leader answers it only after a quorum has answered a later ping or
+    /// acknowledged a later proposal. A member sends neither before it has saved the configuration. If the leader
+    /// changes, no `sync` is sent, because the new leader could not give that confirmation.
     pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
         let session = self.requested_by.take().filter(|_| leader_stays);
         self.awaits_quorum |= session.is_some();
         session
     }
 
-    /// The leader has answered that `sync`.
+    /// Call this when the leader has answered this server's own `sync`, which confirms that a quorum has saved the
+    /// configuration.
     pub(super) fn end_quorum_wait(&mut self, cx: &mut Context<'_>) -> Step {
         self.awaits_quorum = false;
         self.finish_if_saved(cx)
@@ -72,7 +73,8 @@ impl Reconfiguration {
     }
 }
 
-/// The leader proposes a configuration, with a transaction or with its NEWLEADER (`is_awaited`).
+/// Handles a configuration that the leader proposes. `is_awaited` is true if it came with NEWLEADER, and false if it
+/// came in a transaction.
 pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u8], is_awaited: bool) -> Step {
     if cx.is_reconfig_enabled() {
         match parse(text) {
@@ -86,7 +88,7 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
             ),
         }
     } else {
-        // Configurations before NEWLEADER may be outdated. NEWLEADER has the current one.
+        // Skip the check for configurations received before NEWLEADER, because they may be outdated.
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
         if is_current && !can_keep(cx.configurations.active(), text) {
             // Leave instead of acknowledging, which would promise that this server uses the new configuration.
@@ -130,7 +132,9 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     false
 }
 
-/// An Apache leader whose data was wiped starts at epoch 1, while this server may have configuration files of later epochs.
+/// Logs an error if the leader activates a configuration that is older than this server's. This happens after the data
+/// of an Apache leader was wiped: it restarts at epoch 1, while this server may still have configuration files from
+/// later epochs.
 pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
     let present = cx.configurations.active();
     if cx.is_reconfig_enabled() && activated.version < present.version && !activated.same_members(present) {

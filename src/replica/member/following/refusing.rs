@@ -7,10 +7,10 @@
 //! the member's own data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
 //! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
-//! by epoch and length. A member with the losing history follows the winner, and the storage keeps the replaced files.
-//! In two cases the member refuses even then. First, a history that began later never replaces an older one, even if it
-//! has reached a later epoch. Second, a standalone server's data is never replaced, because it has no epoch that a vote
-//! could compare.
+//! by epoch and length. A member with the losing history normally follows the winner, and the storage keeps the
+//! replaced files. There are two exceptions, in which the member refuses to follow. First, a history that began later
+//! never replaces an older one, even if it has reached a later epoch. Second, a standalone server's data is never
+//! replaced, because it has no epoch that a vote could compare.
 //!
 //! A member that has refused keeps its data, serves no clients and sits out elections, so the others continue without
 //! it. It periodically looks for a leader again, without a vote, because the operator may have changed the ensemble's
@@ -53,7 +53,7 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
     // Data without an id can belong to the leader's history if all of it was created after that history began.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // Members of one ensemble may have different ids if Apache's servers have led it. Then they share most znodes.
+    // An Apache leader can leave members with different history ids. Their trees then still share most znodes.
     was_standalone
         || loss.survivors == 0
             && !may_be_leaders
@@ -63,7 +63,7 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
 /// The local data that would be lost by following a leader with a different history and an earlier epoch. The handshake
 /// with such a leader fails before it can send a snapshot, so the data is compared with an empty tree.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // A member that waits for a restore must keep voting, and must retry soon.
+    // Do not refuse while a restore from a snapshot file is pending: the member must keep voting and retry soon.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

@@ -97,7 +97,7 @@ impl Following {
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
             panic!("a learner starts serving once");
         };
-        // The fuzzy part is over: the leader finished its snapshot before the ACK of NEWLEADER, so before UPTODATE.
+        // Compare digests again. The leader's fuzzy snapshot ended before the ACK of NEWLEADER, so before UPTODATE.
         cx.core.pipeline_mut().end_fuzzy();
         cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfiguring::write_config_znode(cx);
@@ -136,10 +136,11 @@ impl Following {
     /// Reconnects to the same leader, without an election, to request a snapshot because its records do not match the
     /// local history.
     ///
-    /// A follower that requests a snapshot hides its history, and so does not count towards the quorum that establishes
-    /// an epoch. This leader already has that quorum, but a newly elected one might need this server for it. Seed
-    /// 452268 of the simulator showed this with only two members left. When this server hid its history, the new leader
-    /// had no quorum. When it did not, synchronization failed again, and the two failures alternated.
+    /// The election is skipped because it might never end. A follower requests a snapshot by hiding its history, and
+    /// then does not count towards the quorum that establishes an epoch. The current leader already has that quorum,
+    /// but a newly elected leader might need this server for it. Seed 452268 of the simulator showed this with only two
+    /// members left. When this server hid its history, the new leader had no quorum. When it did not, synchronization
+    /// failed again, and the two failures alternated.
     pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
         cx.handover.request_snapshot_from(self.zab.leader());
         StepDown::because(format!("{why}: requesting a snapshot"))
@@ -153,7 +154,7 @@ impl Following {
             cx.backoff.count_failed_join();
         }
         self.uplink.hang_up(cx.core);
-        // Some unlogged records may already be applied, because a quorum can commit without this server.
+        // Log the whole backlog. Some of it may already be applied, because a quorum can commit without this server.
         self.backlog.append_all(cx.core);
         let log_end = cx.core.log_end();
         for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
@@ -469,7 +470,7 @@ impl Following {
             self.forwarding.send_own_sync(&mut self.zab, session);
         }
         let Some(before) = before else { return Ok(()) };
-        // An unlisted server is a non-voting follower.
+        // A server that the configuration does not list is not an observer: it follows without a vote.
         let observes = membership.members.get(&cx.options.my_id).is_some_and(|member| !member.is_participant());
         let is_same_leader = match designated {
             Some(designated) => designated == leader,
@@ -481,10 +482,10 @@ impl Following {
         cx.handover.designate(designated);
         let step_down = StepDown::because("the ensemble was reconfigured: new leader or new role");
         if designated.is_none() {
-            // The server has no clients yet.
+            // Step down at once, because the server has no clients to answer yet.
             return Err(step_down);
         }
-        // First answer the client that asked for it, if possible.
+        // Before stepping down, try to answer the client that requested the reconfiguration.
         if !cx.core.open().is_empty() {
             self.launch(cx.core, cx.configurations);
         }

@@ -232,7 +232,8 @@ impl WaitingLines {
         self.lines.remove(&session);
     }
 
-    /// Drops a session that will get no more responses. Its syncs stay queued, so that later SYNC packets still match.
+    /// Forgets a session that will get no more responses. Its `sync` requests stay queued, because the leader's SYNC
+    /// packets are matched to requests by order.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
         self.newest.remove(&session);

@@ -6,7 +6,8 @@
 //! receive passwords computed as in Apache. The new server may join only after that, unless it is needed for a quorum
 //! (`zab::leader::keys`).
 //!
-//! All of this follows from the replicated state, so a new leader continues where the last one stopped.
+//! The leader derives each of these steps from the replicated state, so a new leader continues where the previous one
+//! stopped.
 
 use crate::ids::Zxid;
 use crate::replica::core::{Core, clients};
@@ -30,7 +31,7 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Use => {
             tracing::info!(target: "ensemble", %zxid, "session password key activated, all members support it");
         }
-        // No connections to close. This only informs a learner that missed the withdrawal.
+        // The key was already withdrawn, so close nothing. The transaction only informs a learner that missed it.
         KeyPlan::Withdraw if !was_in_use => {}
         KeyPlan::Withdraw => {
             tracing::info!(

@@ -12,7 +12,8 @@ use crate::wire::quorum::ForwardedRequest;
 pub(super) struct LearnerRequest {
     request: ForwardedRequest,
     identities: Vec<Id<'static>>,
-    /// The learner's link, [`Owner::MOVED`] or [`Owner::BARRED`].
+    /// The session owner on whose behalf the request runs: normally the learner's link. [`Owner::MOVED`] or
+    /// [`Owner::BARRED`] makes the request fail.
     owner: Owner,
 }
 

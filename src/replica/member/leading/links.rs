@@ -33,7 +33,8 @@ struct Link {
 /// The state of a connection's first packet.
 enum Greeting {
     Awaited,
-    /// The packet is held until the addresses of the server id that it claims are resolved ([`Action::LookUpMember`]).
+    /// The packet claims the id of a server that is already connected. It is held until that server's configured
+    /// addresses are resolved ([`Action::LookUpMember`]).
     Contested(ServerId, QuorumPacket),
     Delivered,
 }

@@ -15,8 +15,8 @@ pub(super) struct Proposals {
     open: Vec<u8>,
     /// Their zxids, and where each ends.
     open_ends: Vec<(Zxid, usize)>,
-    /// Proposed records, in order. ZAB has its own queue, but drops a record before reporting its commit, and drops all
-    /// records when the leader steps down. The history needs the records in both cases.
+    /// Proposed records, in order, kept until they can be added to the history. ZAB's own queue cannot be used for
+    /// that: it drops a record before reporting its commit, and drops all records when the leader steps down.
     proposed: VecDeque<(Zxid, Bytes)>,
 }
 

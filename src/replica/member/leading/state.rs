@@ -42,8 +42,8 @@ pub(crate) struct Leading {
     /// Requests that wait for log space.
     stalled: StalledLines,
     endings: Endings,
-    /// Connections of this server whose sessions recently moved to a learner, and when. The shards close them a tick later, or as soon as
-    /// the session ends or comes back.
+    /// The local connections whose sessions recently moved to a learner, each with the time of the move. The shards
+    /// close such a connection a tick later, or as soon as the session ends or moves back.
     left: BTreeMap<SessionId, (Instant, ConnectionId)>,
     /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
     is_configuration_saved: bool,
@@ -67,9 +67,10 @@ enum Phase {
 
 /// The beginning and the end of the role.
 impl Leading {
-    /// Starts leading after an election.
+    /// Starts leading after an election. The new leader's history may be in doubt, in which case it voted only after
+    /// all other voters had answered.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // A leader in doubt must not overrule a longer history: it voted only after all other voters had answered.
+        // A leader whose history is in doubt may lack acknowledged writes, so it must not overrule a longer history.
         options.is_counted = !doubt::is_in_doubt(cx);
         options.is_named = options.history != HistoryId::UNKNOWN;
         if !options.is_named {
@@ -226,13 +227,13 @@ impl Leading {
 impl Leading {
     pub(crate) fn tick(&mut self, now: Instant, tick: Duration, history: &History) {
         self.zab.tick(now);
-        // The shards have already closed the connections of older entries.
+        // Forget sessions that moved more than two ticks ago. The shards have closed their connections by now.
         self.left.retain(|_, (since, _)| now.since(*since) <= 2 * tick);
         self.zab.look_into_log(history);
     }
 
     pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
-        // Without a lease the shards answer no client, so clients cannot keep their sessions alive.
+        // Pause session expiry while there is no lease: shards answer no client then, so none can keep its session.
         let now = cx.now();
         match cx.lease.track_gap(now, cx.options) {
             Gap::None => {}
@@ -387,7 +388,7 @@ impl Leading {
     /// Performs all pending actions.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.set_saving(cx.configurations.is_saving());
-        // Clients can receive passwords based on either the newest or the committed state.
+        // The key is in use if the newest or the committed state has it, because passwords can come from either.
         let is_in_use = cx.core.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
         self.zab.set_key_in_use(cx.now(), is_in_use);
         while let Some(action) = self.zab.poll() {
@@ -492,13 +493,14 @@ impl Leading {
         self.zab.revalidated(link, session, reopened.is_ok());
     }
 
-    /// A learner reports which sessions had client activity. A session that has moved elsewhere is not kept alive by this.
+    /// Keeps alive the sessions for which a learner reports client activity. Sessions that have moved to another server
+    /// are not kept alive.
     fn touch_for_learner(&mut self, cx: &mut Context<'_>, link: LinkId, touched: Vec<(SessionId, i32)>) {
         let (now, is_stranger) = (cx.now(), strangers::is_limited(&self.zab, cx, link));
         let sessions = cx.core.pipeline_mut().sessions_mut();
         for (session, timeout_ms) in touched {
             if is_stranger && sessions.owner(session).is_none() {
-                // A stranger could otherwise keep a dead client's locks alive.
+                // Skip the session, or a server outside the configuration could keep a dead client's locks alive.
                 continue;
             }
             if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
@@ -676,7 +678,7 @@ impl Leading {
 
     /// Activates a configuration that this leader or its predecessor proposed.
     fn activate(&mut self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) -> Step {
-        // A configuration inherited from an earlier leader is not among this term's commits.
+        // Count only reconfigurations proposed in this term, not one inherited from an earlier leader.
         if Zxid(membership.version) > self.epoch_start() {
             cx.core.meter_mut().count_reconfiguration();
         }
@@ -691,7 +693,7 @@ impl Leading {
             cx.handover.designate(Some(designated));
             self.phase = Phase::Retiring { was_established: self.has_clients() };
         } else if before.is_some_and(|before| !reconfiguring::is_same_leader(my_id, &before, membership)) {
-            // No other server could lead, but this one must move to its new address.
+            // This server stays leader, but its address has changed. It steps down and leads again at the new one.
             cx.handover.designate(Some(my_id));
             self.is_configuration_saved = true;
             let step_down = StepDown::because("the ensemble was reconfigured: this leader has a new address");
@@ -764,7 +766,7 @@ impl Primary for Leading {
         self.close_left(core, session);
         self.stalled.moved(session, at.owner());
         if let Some(link) = previous.and_then(Owner::as_learner) {
-            // The learner closes the session's connection.
+            // The session was on a learner. Notify that learner, so that it closes the old connection.
             self.zab.moved_away(LinkId(link), session);
         }
     }

@@ -5,9 +5,10 @@
 //! firewall. These rules limit the damage if there is none.
 //!
 //! - Without `reconfigEnabled`, only members may follow.
-//! - With it, strangers may follow, because a server must follow before `reconfig` adds it. The leader cannot verify
-//!   the identities that a stranger forwards, and the stranger has received all ACLs, including their digests. So the
-//!   leader ignores these identities. A client with credentials gets "session moved" and connects to another server.
+//! - With `reconfigEnabled`, strangers may follow, because a server must follow before `reconfig` adds it. The leader
+//!   ignores the client identities that a stranger forwards. It cannot verify them, and the stranger could forge them
+//!   from the digests in the ACLs that it has received. A client with credentials gets "session moved" and connects to
+//!   another server.
 //! - A stranger can use only sessions that have no other owner, and close only sessions that it created. Otherwise it
 //!   could take over the sessions, and thus the locks, of all other clients.
 //! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super
@@ -20,9 +21,9 @@
 //! service names, or on a multi-homed host. So the line matters only if two servers with the same id connect from
 //! different addresses ([`is_taken`]):
 //!
-//! - A server at a configured address always replaces the other one.
-//! - A server at any other address is rejected if the connected one is following, or is joining from a configured
-//!   address.
+//! - A new connection from a configured address always replaces the existing connection.
+//! - A new connection from any other address is rejected if the server on the existing connection is following, or is
+//!   joining from a configured address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -38,8 +39,8 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{Leader, Strangers};
 
-/// The server id in a first packet, if that id is already connected from another address. A member that really moved
-/// has closed its old connection, or has been silent on it for a tick.
+/// The server id that a connection claims in its first packet, if that id is already connected from another address. A
+/// member that has really moved causes no such conflict: its old connection is closed, or has been silent for a tick.
 pub(super) fn contested(
     zab: &Leader,
     links: &Links,
@@ -109,7 +110,7 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     let (session, owner, sessions) = (request.session, request.owner, cx.core.pipeline().sessions());
     let may_act = match request.op {
         OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
-        // A `sync` uses no session. The learner matches answers by order, so a dropped one would block later ones.
+        // Allow `sync`: it uses no session. Dropping one would block later ones, as answers are matched by order.
         OpCode::SYNC => return true,
         OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
         _ => request.identities.iter().all(|id| id.scheme == "ip"),

@@ -36,7 +36,8 @@ impl World {
     }
 }
 
-/// An Apache server that became leader would keep a partly closed session alive.
+/// A session close is split into several transactions only if no learner is an Apache server. An Apache server that
+/// became leader would keep a partly closed session alive.
 #[test]
 fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_them() {
     for are_apaches in [false, true] {

@@ -69,7 +69,8 @@ fn room_that_comes_back_ends_the_abstention() {
     assert_eq!(world.standings()[1..], [Standing::Leading, Standing::Following]);
 }
 
-/// A reopened log reports space until it tries to allocate some.
+/// After a failed snapshot installation, the reopened log reports free space until it tries to allocate some. The
+/// member must keep sitting out elections despite that report.
 #[test]
 fn a_member_that_a_leaders_state_did_not_fit_keeps_out_though_its_log_seems_to_have_room() {
     let mut world = led();

@@ -127,8 +127,8 @@ fn a_leader_that_is_removed_and_alone_serves_nobody() {
     assert_eq!((world.servers[&3].standing(), world.stood[&3]), (Standing::Looking, Standing::Looking));
 }
 
-/// The member must not acknowledge the configuration, because that would promise that it still uses the configuration
-/// after a restart.
+/// A member that cannot save a configuration must not acknowledge it. The acknowledgment would promise that the member
+/// still uses the configuration after a restart.
 #[test]
 fn a_member_that_cannot_save_a_configuration_leaves_until_it_can() {
     let mut world = led();
@@ -206,8 +206,8 @@ fn without_reconfig_enabled_everybody_keeps_his_own() {
     assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
 }
 
-/// Before ZOOKEEPER-3829, an Apache leader sets the version of the configuration from its files to the first zxid of
-/// its epoch, regardless of `reconfigEnabled`. That version does not indicate a reconfiguration.
+/// Before ZOOKEEPER-3829, an Apache leader replaces the version of its configuration with the first zxid of its epoch,
+/// regardless of `reconfigEnabled`. A follower must not mistake that new version for a reconfiguration.
 #[test]
 fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_the_first_version_of_its_epoch() {
     let mut world = World::new();
@@ -220,8 +220,9 @@ fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_th
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
 }
 
-/// Seed 32808: a member's state contained a reconfiguration, but it led with an older configuration. Its leader had
-/// failed right after sending that state.
+/// Regression test for seed 32808 of the simulator. A leader sent a snapshot that included a reconfiguration, and
+/// failed right afterwards. The member that had received the snapshot then became leader, but used an older
+/// configuration.
 #[test]
 fn a_state_brings_the_reconfiguration_that_is_part_of_it() {
     let mut world = led();

@@ -131,12 +131,13 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
     }
 }
 
-/// All members start together, and the history that began after a loss of disks has the later epoch.
+/// All members start together. Servers 2 and 3 began a new history after losing their disks, and win the election with
+/// their later epoch. Server 1 must keep its older data.
 #[test]
 fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     let younger = HistoryId::beginning_at(1 << 41, 1);
     let older = HistoryId::beginning_at(1 << 40, 1);
-    // In the last case the data, created at time 7, can be from the leader's history.
+    // In the last case server 1 follows: its data (created at time 7) may belong to the leader's history (begun at 0).
     let cases = [
         (HistoryId::UNKNOWN, younger, true),
         (older, younger, true),

@@ -90,7 +90,8 @@ fn the_end_of_a_session_reaches_its_connection_whoever_asks_for_it() {
     }
 }
 
-/// The client on the old connection may believe that it still holds its locks, and may stay silent for a long time.
+/// A session's old connection must be closed as soon as the session ends or moves back. The client on that connection
+/// may believe that it still holds its locks, and may stay silent for a long time.
 #[test]
 fn the_end_and_the_return_of_a_session_close_the_connection_that_it_has_left() {
     for role in ["participant", "observer"] {
@@ -174,7 +175,7 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session had 3 s left when the lease expired. Rounding the gap down to ticks takes less than 2 s of that.
+    // The session had 3 s left when the lease expired. Its extension is rounded down to ticks, losing under 2 s.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to come back");
     world.run(6_000);

@@ -132,7 +132,8 @@ fn a_stranger_neither_ends_nor_takes_nor_forges_sessions_of_others() {
     assert!(!world.is_live(session));
 }
 
-/// Seed 11251 of the simulator.
+/// Regression test for seed 11251 of the simulator. The leader must answer the `sync` of a moved session too, because
+/// the learner matches answers to requests by order.
 #[test]
 fn a_sync_of_a_moved_session_does_not_block_later_ones() {
     let mut world = world(true, false);
@@ -156,8 +157,8 @@ fn a_sync_of_a_moved_session_does_not_block_later_ones() {
     assert!(matches!(role, Role::Following(following) if !following.owes_answers(other)));
 }
 
-/// Without a response, the client would wait until it times out. The next client with this session would get no
-/// response either.
+/// A client that resumes its session on a joining server must get a response, or it would wait until it times out. The
+/// next client with this session would get no response either.
 #[test]
 fn a_client_that_comes_to_a_joining_server_is_sent_on_and_keeps_its_session() {
     let mut world = world(true, false);

@@ -96,7 +96,8 @@ fn a_long_end_that_was_interrupted_goes_on_after_the_restart() {
     assert_eq!(replica.core().pipeline().zxid(), Zxid(8), "it does not begin anew");
 }
 
-/// Closing many small sessions at once takes as long as closing one large session.
+/// The work of closing sessions is limited per turn even if each session is small. Closing many small sessions at once
+/// would block clients for as long as closing one large session.
 #[test]
 fn sessions_that_expire_together_end_a_few_at_a_time() {
     let mut replica = with_session(SessionId(7), 4000);

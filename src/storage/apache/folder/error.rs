@@ -32,8 +32,8 @@ pub enum ReadError {
     /// sessions no longer exist.
     #[error("the data has {0} TTL znodes, which would be deleted because extendedTypesEnabled is not set")]
     TtlDisabled(usize),
-    /// A member's digests never matched, so no earlier state is known to be correct. Later transactions from the leader
-    /// cannot repair the tree.
+    /// On an ensemble member, the tree's digest never matched a digest in the log. There is thus no earlier state that
+    /// is known to be correct, and later transactions from the leader cannot repair the tree.
     #[error("the tree matches no digest in the log: this member may have diverged from its ensemble")]
     Diverged {
         /// The last transaction.

@@ -27,8 +27,8 @@ pub fn follows(last: Zxid, zxid: Zxid) -> bool {
     zxid.0 == last.0 + 1 || zxid.epoch() > last.epoch() && zxid.counter() == 1
 }
 
-/// How the tree compared with the digests in the log. A digest covers the whole tree, so a match makes earlier
-/// mismatches harmless.
+/// The result of comparing the tree's digest with the digests in the log. A digest covers the whole tree, so one match
+/// proves that the tree is correct at that point, even after earlier mismatches.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Digests {
     /// The last transaction whose digest matched.
@@ -48,7 +48,8 @@ pub(super) struct Replay {
     pub(super) digests: Digests,
     /// The last zxid before the first gap.
     pub(super) gap: Option<Zxid>,
-    /// The zxid of a damaged snapshot. It is cleared when the transaction with that zxid is applied.
+    /// The zxid of a newer snapshot that was skipped because it is damaged. It is cleared when replay applies the
+    /// transaction with that zxid, which shows that the log can replace that snapshot.
     pub(super) awaited: Option<Zxid>,
     damage: Damage,
     /// All further records are dropped.
@@ -61,7 +62,8 @@ pub(super) struct Replay {
 /// See [`Replay::suspect`].
 struct Suspect {
     damage: StorageError,
-    /// The record is incomplete and the last of its file. The server may have been killed, and continued in a new epoch.
+    /// The record is incomplete and the last of its file. This is normal if the server was killed during the write. The
+    /// log may then continue in a new epoch.
     is_torn: bool,
 }
 
@@ -141,7 +143,7 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // The damaged record is needed. A later record with its zxid could only be client data.
+                        // Replay needs the damaged record. Do not read on: a later match may be client data inside it.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });
@@ -158,7 +160,7 @@ impl Replay {
     fn damaged(&mut self, damage: StorageError) -> Result<(), ReadError> {
         let last = self.last();
         match self.damage {
-            // The corruption is after the cut.
+            // Replay already stops before the corrupted record, so the corruption does not matter.
             _ if self.is_cut => {}
             Damage::CutAt(cut) if last >= cut => {}
             Damage::Refuse | Damage::CutAt(_) => return Err(ReadError::DamagedLog { damage, last }),
@@ -203,7 +205,7 @@ impl Replay {
         if !follows {
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
             if self.damage == Damage::StopBefore {
-                // The leader only sends transactions after a member's last zxid, so it would never fill the gap.
+                // Stop before the gap, so that the leader fills it. It sends only what follows the member's last zxid.
                 self.is_cut = true;
                 self.dropped += 1;
                 return Ok(zxid);

@@ -141,7 +141,7 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
         let found = read_files(&files, Damage::CutAt(Zxid(5))).expect("it lies behind").expect("data");
         assert_eq!((digest(&found).0, found.dropped), (Zxid(5), 2), "{place}");
     }
-    // The last record has its end marker, so it may have been acknowledged.
+    // Corrupt the last record. It has its end marker, so it may have been acknowledged and is not a torn write.
     let mut last = files.clone();
     let log = last.get_mut("log.6").expect("it is there");
     let at = log.len() - 3;
@@ -164,7 +164,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // Older releases end at the first checksum. A cut 21 bytes later looks like a corrupted last-zxid trailer.
+        // The digest part is optional, so a cut in it is valid. But 21 bytes of it look like a bad last-zxid trailer.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

@@ -38,8 +38,8 @@ fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
     assert!(!disk.files().contains_key(&purged));
 }
 
-/// While a frame is in flight, the core runs its steps back to back. So the pause between purge steps must be measured
-/// by the clock.
+/// While a frame is in flight, the caller calls `step` repeatedly without waiting. So the pause between purge steps
+/// must be measured by the clock, not by counting calls.
 #[test]
 fn pieces_of_what_is_purged_go_some_time_apart_and_keep_up_with_a_log_that_is_never_idle() {
     for (writes_at_once, records, frame_micros) in
@@ -189,7 +189,7 @@ fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
             has_rest,
             "{records} records a frame, full disk {is_full}: {rest:?} between two slices"
         );
-        // Verification is faster: it reads larger pieces, and checking the data needs no I/O.
+        // Verifying the snapshot is faster than writing it: it reads larger pieces, and checking them needs no I/O.
         let check = now.since(*slices.last().expect("several"));
         let writing = slices[slices.len() - 1].since(slices[0]);
         assert!(!has_rest || check < writing * 3 / 4, "written in {writing:?}, checked in {check:?}");
@@ -232,8 +232,8 @@ fn a_snapshot_gives_up_its_version_when_everything_is_written() {
     assert!(checked > 0, "it is read back: {:?}", rig.disk.history());
 }
 
-/// If a durable write is a blocking call, no frame is ever in flight, and the next batch is already queued. Background
-/// work must still get its turn.
+/// If a durable write is a blocking call, each frame completes within `submit`. Under load the next batch is then
+/// already queued, so the core never waits for the disk. Background work must still run between the frames.
 #[test]
 fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_once() {
     let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
@@ -271,7 +271,8 @@ fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_o
     assert!(slices <= Some(2), "{slices:?} operations between two frames");
 }
 
-/// Under load, the synced position always lags behind the written one. The snapshot waits only for its own records.
+/// With `forceSync=no` and constant load, the synced position always lags behind the written one. So a snapshot must
+/// wait only until the log is synced up to the snapshot's zxid.
 #[test]
 fn without_syncs_a_snapshot_is_published_under_load() {
     let mut rig = Rig::new(Options { force_sync: false, segment_len: 32 << 20, ..options() });
@@ -316,14 +317,15 @@ fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() 
             assert!(zeros + 2 * zeroing::ZERO_SLICE_LEN >= LEN.min(2 * used), "{zeros} when {used} were used");
         }
     }
-    // The writes have stopped, so no client waits.
+    // Once the writes have stopped, no client waits for the device, so zero-filling runs to the end.
     assert!(zeros_in(&rig, 4) < LEN / 2);
     rig.core.tell_time(now + Duration::from_millis(101));
     rig.settle();
     assert_eq!(zeros_in(&rig, 4), LEN);
 }
 
-/// Records logged during a snapshot must be replayed at the next start.
+/// Records logged during a snapshot must be replayed at the next start, so the core limits their number by throttling
+/// appends.
 #[test]
 fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
     let mut rig = Rig::new(Options { segment_len: 32 << 20, ..options() });

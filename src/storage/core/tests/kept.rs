@@ -1,5 +1,5 @@
-//! Learners read the log while it is written, and it is retained for them. Also covers the files that a leader's
-//! snapshot replaces.
+//! Tests that the log can be read for learners while it is written, and that the segments they need are retained. Also
+//! tests the files that a leader's snapshot replaces.
 
 use super::*;
 use crate::storage::log::read_between;
@@ -74,7 +74,7 @@ fn segments_that_another_server_needs_stay_until_it_does_not_or_the_disk_is_full
     }
 }
 
-/// A snapshot that contains none of the replaced data.
+/// A leader's snapshot from an unrelated history: it contains none of the data that it replaces.
 struct Foreign(Numbers);
 
 impl SnapshotSource for Foreign {

@@ -1,4 +1,4 @@
-//! A copy-on-write file system has no room for a frame, although its blocks are reserved.
+//! Tests frame writes that run out of space on a copy-on-write file system, although their blocks are preallocated.
 
 use super::*;
 
@@ -19,7 +19,8 @@ fn tick(rig: &mut Rig) {
     rig.settle();
 }
 
-/// Checks the state after a power failure or kill: all durable records, possibly followed by the refused ones in order.
+/// Checks recovery after a power failure or a kill. The log must hold all durable records. They may be followed, in
+/// order, by records whose write ran out of space.
 fn check_images(rig: &Rig) {
     let images = (0..12).map(|seed| rig.disk.crash_image(seed)).chain([rig.disk.restart()]);
     for image in images {
@@ -38,7 +39,7 @@ fn what_was_admitted_takes_the_room_of_the_next_segment() {
     let mut rig = full();
     let mut refused = 0;
     while refused < 3 {
-        // A batch of 3 records costs less than 8 KiB.
+        // Check that the granted space fits another batch of 3 records, which costs less than 8 KiB.
         if rig.cost + (8 << 10) > rig.room().0 {
             tick(&mut rig);
             refused += u32::from(rig.room().1);

@@ -100,8 +100,8 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
     }
 }
 
-/// The server has lost acknowledged writes after the snapshot. No election may count its vote, regardless of when the
-/// power fails.
+/// If the log ends before the snapshot, the server may have lost acknowledged writes. So no election may count its
+/// vote, even if the power fails at any point during the repair.
 #[test]
 fn a_member_is_in_doubt_behind_a_snapshot() {
     let states = history();

@@ -66,7 +66,7 @@ fn what_was_committed_meanwhile_comes_from_the_log_then_from_memory_then_live() 
 #[test]
 fn only_what_is_durable_is_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();
-    // As if the followers of a larger ensemble had acknowledged them.
+    // Mark five proposals as committed, as if followers had acknowledged them before this server's disk.
     let zxids: Vec<_> = (1..=5).map(|counter| propose(&mut leader, counter)).collect();
     for zxid in &zxids {
         history.push(*zxid, record((*zxid, 1)));
@@ -90,8 +90,8 @@ fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec
     actions(leader)
 }
 
-/// A snapshot that counts as sent may only have reached the kernel. Earlier versions queued live traffic in memory from
-/// that point on.
+/// A snapshot that counts as sent may still be in the kernel's buffers, so the leader must wait until the learner has
+/// installed it. Earlier versions did not wait, and queued live traffic in memory.
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();
@@ -138,7 +138,7 @@ fn a_learner_that_installs_is_not_late() {
     assert!(is_closed(&actions(&mut leader), B, "AwaitNewLeaderAck"));
 }
 
-/// Any peer that reaches the port can request a snapshot and send pings.
+/// Pings alone must not keep a link open, because any peer that reaches the port can request a snapshot and send pings.
 #[test]
 fn a_learner_that_reads_nothing_times_out_despite_its_pings() {
     let (mut leader, history) = sending_snapshot();
@@ -158,7 +158,8 @@ fn a_catching_up_learner_may_only_send_pings() {
     assert_eq!(leader.log_needed(), None);
 }
 
-/// The snapshot fits into the kernel's buffers, so it counts as sent although the joining server reads nothing.
+/// A small snapshot fits into the kernel's buffers, so it counts as sent even if the joining server reads nothing. The
+/// leader must not queue live traffic for such a server.
 #[test]
 fn a_joining_server_is_sent_nothing_between_new_leader_and_its_ack() {
     let (mut leader, mut history) = (established(), short_history());

@@ -250,7 +250,8 @@ fn behind_a_reconfiguration_the_new_quorum_is_enough() {
     assert_eq!(all_acknowledge(&mut leader, &[A], 2).last(), Some(&committed(2)));
 }
 
-/// The answer "ok" means that the new members can start without the others.
+/// The client's `reconfig` succeeds only after a quorum has saved the configuration, because success promises that the
+/// new members can start without the old ones.
 #[test]
 fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_ping_behind_it() {
     let mut leader = leading();

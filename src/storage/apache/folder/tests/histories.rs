@@ -119,7 +119,7 @@ fn data_inside_a_bad_record_is_never_applied() {
     let found = history.append(&outer[..outer.len() - 50]).found(Damage::Refuse);
     assert_eq!(found.transactions, 2);
     assert_eq!(found.warnings, [format!("log.100000001: dropped an incomplete record at offset {start}")]);
-    // Without a valid length, the extent of the record is unknown.
+    // Corrupt the length too. The reader then cannot tell where the record ends, so the member loses its vote.
     history.files.get_mut("log.100000001").expect("a log")[start + 8] = 0xff;
     assert_eq!(history.as_member(), (zxid(1, 2), false));
 }
@@ -187,7 +187,7 @@ fn an_export_after_an_import_leaves_records_to_truncate() {
     let imported = Imported { snapshots: &mut source.clone(), logs: &mut source };
     assert_eq!(export(&mut disk, &how, Some(imported), &mut memory, &mut |_| {}).expect("exported").records, 2);
     let copied = memory.0.take();
-    // Without Apache's folder, a failed transaction stands in for the snapshot's last one.
+    // Without Apache's folder, the exported log starts with a placeholder record that has the snapshot's zxid.
     let (_, converted) = exported(&mut disk);
     for (files, log) in [(copied, "log.100000002"), (converted, "log.100000004")] {
         assert!(files.contains_key(log), "{:?}", files.keys());
