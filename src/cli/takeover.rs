@@ -57,8 +57,9 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
             note_use(config);
             tracing::warn!(
                 target: "import",
-                "{APACHE_FOLDER} is not imported, because {FOLDER} is newer. An Apache server has changed \
-                 {APACHE_FOLDER}, so this server does not vote until it has synchronized with the leader"
+                "both {FOLDER} and Apache's {APACHE_FOLDER} have changed, using {FOLDER} because its history is newer. \
+                 It may lack writes that Apache acknowledged, so this server does not vote until it has synchronized \
+                 with the leader"
             );
             Ok(())
         }

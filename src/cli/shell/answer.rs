@@ -87,9 +87,9 @@ impl Answer {
 
     /// Returns the JSON object, with the command's name added.
     pub(super) fn into_json(self, command: &str) -> Value {
-        let mut object = Map::from_iter([("command".to_owned(), command.into())]);
-        object.extend(self.fields);
-        object.into()
+        let mut object = self.fields;
+        object.insert("command".to_owned(), command.into());
+        sorted(object.into())
     }
 }
 
@@ -97,7 +97,14 @@ impl Answer {
 pub(super) fn failure_json(command: &str, failure: &Failure) -> Value {
     let code = failure.code;
     let name = code.and_then(crate::wire::error_code::ErrorCode::name);
-    json!({ "command": command, "error": { "message": failure.message, "code": code.map(|code| code.0), "name": name } })
+    let error = json!({ "message": failure.message, "code": code.map(|code| code.0), "name": name });
+    sorted(json!({ "command": command, "error": error }))
+}
+
+/// Sorts all keys, so that scripts see the same order in every release.
+pub(super) fn sorted(mut value: Value) -> Value {
+    value.sort_all_objects();
+    value
 }
 
 #[cfg(test)]

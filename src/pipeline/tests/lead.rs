@@ -388,7 +388,7 @@ fn init_config_in_zk_database() {
     assert_eq!((bench.pipeline.view().digest(), bench.pipeline.view().zxid()), (digest, zxid));
     assert_eq!(changes.iter().map(|change| &*change.path).collect::<Vec<_>>(), [config]);
     assert_eq!(bench.create("/b", 0).err(), ErrorCode::OK);
-    // Trees from earlier versions lack the configuration znode. If the znode is missing, `set_config` creates it.
+    // Trees from earlier releases lack the configuration znode. If the znode is missing, `set_config` creates it.
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: NOW, op: OpCode::DELETE };
     bench.pipeline.tree.apply(&header, &Txn::Delete { path: config.into() }, &mut changes);
     assert!(!bench.exists(config));

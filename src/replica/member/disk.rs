@@ -17,7 +17,7 @@ pub(crate) struct Disk {
     pending: VecDeque<(Work, u64)>,
     /// Increases with each election won or lost, so that a new role never receives the completions of an earlier one.
     role_number: u64,
-    /// The zxid after which the log core was last asked to keep all records, because learners still need them.
+    /// Learners still need the records after this zxid. The log core was asked to keep them.
     log_kept: Option<Zxid>,
 }
 

@@ -267,7 +267,8 @@ impl Shell {
         if self.hangs.look(&self.disk_watch, now.instant) {
             self.output.watch.count_slow_operation();
         }
-        // The tick makes a full log check for space again. Skip it if the log is busy: ticks must never fill its inbox.
+        // If the disk is full, the log core checks for free space on each tick. Skip the tick if the log thread is
+        // busy: ticks must never fill its inbox.
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
         }
