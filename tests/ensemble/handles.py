@@ -114,7 +114,9 @@ def check(first, second, watcher, ours):
             return pair.is_over(watcher)
         if not until(expires, 4 * SESSION_MS / 1000 + PATIENCE_SECONDS):
             wrong.append("the connection that the session has left keeps it alive")
-        if is_answered(pair.older) or is_answered(pair.newer):
+        # The watcher asks the leader. A learner may apply the expiry later, and may answer for up to two ticks.
+        two_ticks = 2 * int(first.keys["tickTime"]) / 1000
+        if not until(lambda: not is_answered(pair.older) and not is_answered(pair.newer), two_ticks):
             wrong.append("a connection is answered after its session has expired")
         pair.drop()
     return wrong
