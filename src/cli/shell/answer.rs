@@ -89,7 +89,7 @@ impl Answer {
     pub(super) fn into_json(self, command: &str) -> Value {
         let mut object = self.fields;
         object.insert("command".to_owned(), command.into());
-        sorted(object.into())
+        object.into()
     }
 }
 
@@ -98,13 +98,7 @@ pub(super) fn failure_json(command: &str, failure: &Failure) -> Value {
     let code = failure.code;
     let name = code.and_then(crate::wire::error_code::ErrorCode::name);
     let error = json!({ "message": failure.message, "code": code.map(|code| code.0), "name": name });
-    sorted(json!({ "command": command, "error": error }))
-}
-
-/// Sorts all keys, so that scripts see the same order in every release.
-pub(super) fn sorted(mut value: Value) -> Value {
-    value.sort_all_objects();
-    value
+    json!({ "command": command, "error": error })
 }
 
 #[cfg(test)]

@@ -129,6 +129,6 @@ fn every_command_writes_one_object() {
         ("quit", json!({ "command": "quit" })),
     ] {
         shell.take_line(line);
-        assert_eq!(out.take(), format!("{}\n", answer::sorted(object)), "{line}");
+        assert_eq!(out.take(), format!("{object}\n"), "{line}");
     }
 }
