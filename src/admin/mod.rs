@@ -21,6 +21,7 @@ pub mod keyed;
 pub mod prometheus;
 pub mod recorded;
 pub mod report;
+pub mod srvr;
 pub mod status;
 pub mod version;
 

@@ -7,16 +7,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::admin::health::{Health, Role, State, parse_zxid};
+use crate::admin::health::{Health, Role, State};
+use crate::admin::srvr::{NOT_SERVING, Srvr, field};
 use crate::client::{self, HostPort};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::tls::Connector;
 
 const TIMED_OUT: &str = "no response in time";
-
-/// Apache's server includes this text in its response while it has no role, for example during an election.
-const NOT_SERVING: &str = "not currently serving requests";
 
 /// The kind of port that responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,11 +127,6 @@ impl Server {
     }
 }
 
-/// The rest of the line that starts with `label`.
-fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| line.strip_prefix(label))
-}
-
 /// The health that the `Mode` of `srvr` implies.
 fn of_mode(mode: &str) -> Option<Health> {
     match mode {
@@ -146,12 +139,8 @@ fn parse_srvr(text: &str) -> Option<Health> {
     if text.contains(NOT_SERVING) {
         return Some(Health::new(State::NotServing));
     }
-    Some(Health {
-        zxid: field(text, "Zxid: ").and_then(parse_zxid),
-        // Subtract this tool's own connection, which the server includes in the count.
-        connections: field(text, "Connections: ").and_then(|count| count.parse::<u64>().ok()?.checked_sub(1)),
-        ..of_mode(field(text, "Mode: ")?)?
-    })
+    let Srvr { mode, zxid, connections, .. } = Srvr::parse(text)?;
+    Some(Health { zxid, connections, ..of_mode(mode)? })
 }
 
 fn add_conf(health: &mut Health, text: &str) {

@@ -4,6 +4,7 @@
 
 use serde_json::{Value, json};
 
+use crate::admin::srvr::{NOT_SERVING, Srvr};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::MEMBERS_MAX;
 
@@ -165,18 +166,16 @@ impl Report {
     /// Parses the output of `srvr`. Returns `None` for any other text, such as the message that the command is not
     /// whitelisted.
     pub(super) fn from_srvr(text: &str) -> Option<Self> {
-        if text.starts_with("This ZooKeeper instance is not currently serving requests") {
+        if text.contains(NOT_SERVING) {
             return Some(Self { role: Role::Looking, ..Self::default() });
         }
-        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
-        let zxid = field("Zxid").and_then(parse_hex).map(Zxid);
+        let Srvr { mode, version, zxid, connections, znodes } = Srvr::parse(text)?;
         Some(Self {
-            role: Role::parse(field("Mode")?)?,
-            version: field("Zookeeper version").map(product),
+            role: Role::parse(mode)?,
+            version: version.map(product),
             zxid,
-            // The count includes the connection that sent the command.
-            connections: field("Connections").and_then(|count| count.parse::<u64>().ok()?.checked_sub(1)),
-            znodes: field("Node count").and_then(|count| count.parse().ok()),
+            connections,
+            znodes,
             ..Self::default()
         })
     }
