@@ -107,6 +107,8 @@ def check(first, second, watcher, ours):
     pair.drop()
 
     if ours:
+        witnesses = [Client(server.host, server.port, timeout_ms=60_000, answer_seconds=PATIENCE_SECONDS)
+                     for server in (first, second)]
         pair = Pair(first, second, SESSION_MS)
 
         def expires():
@@ -114,10 +116,15 @@ def check(first, second, watcher, ours):
             return pair.is_over(watcher)
         if not until(expires, 4 * SESSION_MS / 1000 + PATIENCE_SECONDS):
             wrong.append("the connection that the session has left keeps it alive")
-        # The watcher asks the leader. A learner may apply the expiry later, and may answer for up to two ticks.
-        two_ticks = 2 * int(first.keys["tickTime"]) / 1000
-        if not until(lambda: not is_answered(pair.older) and not is_answered(pair.newer), two_ticks):
-            wrong.append("a connection is answered after its session has expired")
+        # The watcher asks the leader, and a learner applies the expiry later. It has two ticks for that. As soon as
+        # it shows the expiry to any client, it must not answer the session.
+        for witness, client in zip(witnesses, (pair.older, pair.newer)):
+            if not until(lambda: witness.exists(pair.path) is None, 2 * int(first.keys["tickTime"]) / 1000):
+                wrong.append("a server does not apply the expiry within two ticks")
+            elif is_answered(client):
+                wrong.append("a connection is answered after its session has expired")
+        for witness in witnesses:
+            witness.end()
         pair.drop()
     return wrong
 
