@@ -16,7 +16,7 @@ use crate::tls::{Connector, HostNames, Keys, TlsError};
 /// certificate.
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
-/// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. They take the place of Java's
+/// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. They replace Java's
 /// default trust store.
 const SYSTEM_TRUST: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
