@@ -87,7 +87,7 @@ def shape(value, key, session):
 def explain(apache, ours):
     """Removes the accepted differences from two parsed responses."""
     if ours["command"] == "system_properties":
-        # There is no JVM. The settings take the place of its properties.
+        # There is no JVM. The settings replace its properties.
         for properties in apache, ours:
             own = [key for key in properties if key not in ("command", "error")]
             assert own == sorted(own) and all(isinstance(properties[key], str) for key in own), properties
