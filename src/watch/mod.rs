@@ -20,6 +20,7 @@
 mod burst;
 mod census;
 mod paths;
+mod prefixes;
 mod small_vec;
 mod watchers;
 

@@ -10,6 +10,7 @@
 use foldhash::fast::FixedState;
 use std::hash::BuildHasher;
 
+use super::prefixes::Prefixes;
 use super::watchers::Watchers;
 
 /// The position of a path in `Paths::entries`.
@@ -41,6 +42,7 @@ const INDEX_MIN: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(super) struct Paths {
+    hash_seed: u64,
     hasher: FixedState,
     entries: Vec<Entry>,
     reusable: Vec<PathSlot>,
@@ -48,16 +50,20 @@ pub(super) struct Paths {
     text_bytes: usize,
     /// Its length is a power of two or zero.
     index: Vec<IndexEntry>,
+    /// Has an entry for each path that is longer than a [`BLOCK`].
+    prefixes: Prefixes,
 }
 
 impl Paths {
     pub(super) const fn new(hash_seed: u64) -> Self {
         Self {
+            hash_seed,
             hasher: FixedState::with_seed(hash_seed),
             entries: Vec::new(),
             reusable: Vec::new(),
             text_bytes: 0,
             index: Vec::new(),
+            prefixes: Prefixes::new(hash_seed),
         }
     }
 
@@ -108,11 +114,28 @@ impl Paths {
 
     /// The watched ancestors of `path`, nearest first.
     ///
-    /// A path of n bytes can have n / 2 ancestors. Hashing each from the start would take quadratic time per event.
+    /// A path of n bytes can have n / 2 ancestors. Hashing or comparing each from its start would take quadratic time.
+    /// The ancestors therefore share the hash of their common blocks, and [`Prefixes`] avoids repeated comparisons.
     pub(super) fn above(&self, path: &str) -> impl Iterator<Item = PathSlot> {
         let states = self.states(path);
-        let above = std::iter::successors(parent(path), |&above| parent(above));
-        above.filter_map(move |path| Some(self.find_hashed(path, self.hash_prefix(&states, path))?.slot))
+        let mut previous = None;
+        std::iter::successors(parent(path), |&above| parent(above)).filter_map(move |ancestor| {
+            let is_match = |slot| self.is_ancestor(slot, ancestor, previous);
+            previous = Some(self.probe(self.hash_prefix(&states, ancestor), is_match)?.slot);
+            previous
+        })
+    }
+
+    /// Whether `slot` holds `ancestor`. `previous` is the slot of a longer ancestor of the same path, if one is watched.
+    #[inline]
+    fn is_ancestor(&self, slot: PathSlot, ancestor: &str, previous: Option<PathSlot>) -> bool {
+        let stored = self.path(slot);
+        match previous {
+            Some(longer) if stored.len() > BLOCK && stored.len() == ancestor.len() => {
+                self.prefixes.is_prefix(slot, longer, || stored == ancestor)
+            }
+            _ => stored == ancestor,
+        }
     }
 
     /// The index entry of `path`, if it is watched.
@@ -121,6 +144,12 @@ impl Paths {
     }
 
     fn find_hashed(&self, path: &str, hash: u32) -> Option<IndexEntry> {
+        self.probe(hash, |slot| self.path(slot) == path)
+    }
+
+    /// The first index entry with this hash whose slot `is_match` accepts.
+    #[inline]
+    fn probe(&self, hash: u32, is_match: impl Fn(PathSlot) -> bool) -> Option<IndexEntry> {
         let mask = self.index.len() - 1;
         let mut at = hash as usize & mask;
         loop {
@@ -128,7 +157,7 @@ impl Paths {
             if place.slot == NO_SLOT {
                 return None;
             }
-            if place.hash == hash && self.path(place.slot) == path {
+            if place.hash == hash && is_match(place.slot) {
                 return Some(place);
             }
             at = (at + 1) & mask;
@@ -160,6 +189,9 @@ impl Paths {
             }
         };
         self.link(IndexEntry { slot, hash });
+        if path.len() > BLOCK {
+            self.prefixes.add(slot);
+        }
         slot
     }
 
@@ -204,11 +236,15 @@ impl Paths {
     pub(super) fn release(&mut self, place: IndexEntry) {
         self.unlink(place);
         let slot = place.slot;
-        self.text_bytes -= std::mem::take(&mut self.entries[slot.0 as usize].path).len();
+        let bytes = std::mem::take(&mut self.entries[slot.0 as usize].path).len();
+        self.text_bytes -= bytes;
+        if bytes > BLOCK {
+            self.prefixes.remove(slot);
+        }
         self.reusable.push(slot);
         if self.is_empty() {
             // The last watch is gone, so release all memory.
-            *self = Self { hasher: self.hasher.clone(), ..Self::new(0) };
+            *self = Self::new(self.hash_seed);
         } else if self.index.len() > INDEX_MIN && self.len() * 8 < self.index.len() {
             self.rebuild(self.index.len() / 2);
         }
@@ -265,5 +301,43 @@ fn parent(path: &str) -> Option<&str> {
         0 if path.len() > 1 => Some("/"),
         0 => None,
         slash => Some(&path[..slash]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The slots are reused for paths of another branch, which have the same lengths.
+    #[test]
+    fn long_ancestors_are_found_while_watches_come_and_go() {
+        let levels =
+            |name: &str| (1..=8).map(|depth| format!("/{}", name.repeat(100)).repeat(depth)).collect::<Vec<_>>();
+        let all = [levels("a"), levels("b")].concat();
+        let mut paths = Paths::new(7);
+        paths.get_or_insert("/other");
+        for step in 0..500_usize {
+            let changed = &all[step * step / 3 % all.len()];
+            match paths.find(changed) {
+                Some(place) => paths.release(place),
+                None => _ = paths.get_or_insert(changed),
+            }
+            for path in &all {
+                let found: Vec<_> = paths.above(path).map(|slot| paths.path(slot)).collect();
+                let ancestors = std::iter::successors(parent(path), |&above| parent(above));
+                assert_eq!(found, ancestors.filter(|above| paths.find(above).is_some()).collect::<Vec<_>>());
+            }
+        }
+    }
+
+    /// `above` asks only about slots with the right hash, so each rejection here stands for a hash collision.
+    #[test]
+    fn a_path_with_the_same_hash_is_no_ancestor() {
+        let [short, middle, long, foreign] = ["/a".repeat(200), "/a".repeat(300), "/a".repeat(400), "/b".repeat(200)];
+        let mut paths = Paths::new(7);
+        let [short_slot, long_slot, foreign_slot] = [&short, &long, &foreign].map(|path| paths.get_or_insert(path));
+        assert!(paths.is_ancestor(short_slot, &short, Some(long_slot)));
+        assert!(!paths.is_ancestor(foreign_slot, &short, Some(long_slot)));
+        assert!(!paths.is_ancestor(short_slot, &middle, Some(long_slot)), "a known prefix of another length");
     }
 }

@@ -510,6 +510,20 @@ def deep_paths(arena):
 
 
 @attack(Standalone)
+def watches_on_every_level(arena):
+    """All 6,000 ancestors of a znode are watched, and one multi changes it 80 times: no event compares all their paths."""
+    writer, levels = arena.client(), ["/w" * depth for depth in range(1, 6001)]
+    writer.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in levels])
+    # One connection may not hold that many long paths.
+    watchers = [arena.client() for _ in range(5)]
+    for number, watcher in enumerate(watchers):
+        answers = watcher.ask_all(Op.ADD_WATCH, [string(path) + i32(1) for path in levels[number::len(watchers)]])
+        check(all(answer[1] == OK for answer in answers), "a watch was refused")
+    changes = multi_body([(Op.SET_DATA, set_data_body(levels[-1], b"", -1))] * 80)
+    arena.check_latency(lambda: check(writer.ask(Op.MULTI, changes)[1] == OK, "the multi failed"))
+
+
+@attack(Standalone)
 def children_that_nobody_reads(arena):
     """40 clients list 50,000 children with long names and do not read: no delay, and little memory, which is released."""
     client = arena.client()

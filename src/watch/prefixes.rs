@@ -1,0 +1,81 @@
+//! Remembers which long watched paths are prefixes of each other, so that an event does not compare them again.
+//!
+//! An event must find the watched ancestors of its path. Equal hashes do not prove that two paths are equal, so each
+//! match needs a comparison. If all ancestors of a path of 16 KB are watched, these comparisons read 64 MB per event.
+//!
+//! The search starts at the nearest ancestor. Suppose that it has confirmed one watched path as an ancestor. A prefix
+//! of that path is then a prefix of the event's path, too. So each watched path remembers the last prefix that was
+//! found for it, and later events skip that comparison.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+
+use foldhash::fast::FixedState;
+
+use super::paths::PathSlot;
+
+/// The known prefixes of one table's long paths.
+#[derive(Clone, Debug)]
+pub(super) struct Prefixes {
+    by_slot: HashMap<PathSlot, LongPath, FixedState>,
+    last_id: u64,
+}
+
+#[derive(Clone, Debug)]
+struct LongPath {
+    /// Identifies the path. Unlike a slot, an id is never reused for another path.
+    id: u64,
+    /// The id of a path that is a prefix of this one.
+    prefix: Cell<Option<u64>>,
+}
+
+impl Prefixes {
+    pub(super) const fn new(hash_seed: u64) -> Self {
+        Self { by_slot: HashMap::with_hasher(FixedState::with_seed(hash_seed)), last_id: 0 }
+    }
+
+    /// Registers the long path that was just stored in `slot`.
+    pub(super) fn add(&mut self, slot: PathSlot) {
+        self.last_id += 1;
+        self.by_slot.insert(slot, LongPath { id: self.last_id, prefix: Cell::new(None) });
+    }
+
+    /// Forgets the long path in `slot`, so that the slot can be reused.
+    pub(super) fn remove(&mut self, slot: PathSlot) {
+        self.by_slot.remove(&slot);
+    }
+
+    /// Whether the path in `shorter` is a prefix of the path in `longer`. Calls `compare` unless an earlier call has
+    /// found that it is.
+    ///
+    /// # Panics
+    /// If one of the paths was not [added](Self::add).
+    pub(super) fn is_prefix(&self, shorter: PathSlot, longer: PathSlot, compare: impl FnOnce() -> bool) -> bool {
+        let long_path = |slot| self.by_slot.get(&slot).expect("every long watched path has an id");
+        let (id, known) = (Some(long_path(shorter).id), &long_path(longer).prefix);
+        if known.get() != id && compare() {
+            known.set(id);
+        }
+        known.get() == id
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_is_compared_once_and_a_reused_slot_again() {
+        let (shorter, longer) = (PathSlot(0), PathSlot(1));
+        let mut prefixes = Prefixes::new(0);
+        prefixes.add(shorter);
+        prefixes.add(longer);
+        for reused in [shorter, longer] {
+            assert!(prefixes.is_prefix(shorter, longer, || true));
+            assert!(prefixes.is_prefix(shorter, longer, || panic!("the paths are compared again")));
+            prefixes.remove(reused);
+            prefixes.add(reused);
+            assert!(!prefixes.is_prefix(shorter, longer, || false));
+        }
+    }
+}
