@@ -552,6 +552,9 @@ fn requests_that_are_looked_for_together_are_answered_one_by_one() {
     server.stop();
 }
 
+/// The number of children for which `getAllChildrenNumber` takes longest. The tree stores the count of a larger subtree.
+const SLOWEST_TO_COUNT: usize = crate::tree::LARGE as usize - 1;
+
 /// One client pipelines many slow requests. The other clients of its shard are served between them.
 #[test]
 fn long_requests_of_one_client_let_the_others_in() {
@@ -559,7 +562,7 @@ fn long_requests_of_one_client_let_the_others_in() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
     let [other, greedy] = [connect(&server), connect(&server)];
-    grow(&other, 100_000);
+    grow(&other, SLOWEST_TO_COUNT);
     let mut out = Vec::new();
     (1..=ASKED).for_each(|xid| {
         put_request(&mut out, xid, OpCode::GET_ALL_CHILDREN_NUMBER, |out| out.put_ustring("/a"));
@@ -584,7 +587,7 @@ fn long_requests_behind_writes_have_their_turn_and_their_order() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
     let clients: Vec<_> = (0..8).map(|_| connect(&server)).collect();
-    grow(&clients[0], 10_000);
+    grow(&clients[0], SLOWEST_TO_COUNT);
     let mut out = Vec::new();
     for round in 0..ROUNDS {
         put_request(&mut out, round, OpCode::SYNC, |out| out.put_ustring("/"));

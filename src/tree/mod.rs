@@ -48,6 +48,8 @@ pub use ip_range::IpRange;
 pub use load::{Both, LoadError, Loader, Part};
 pub use map::{AHEAD_MAX, SharedBytes, SharedStr};
 pub use stat::StatPersisted;
+#[cfg(test)]
+pub(crate) use subtrees::LARGE;
 pub use succession::Loss;
 pub use view::{Descent, Version, View, Walk};
 pub use writer::{Applied, AppliedSub, Change, Options, Tables, Tree};

@@ -18,7 +18,7 @@ use super::znode::{Descendants, SubtreeId, Znode, split_path};
 
 /// A subtree is *large* if its descendants have at least this total [`weight`]. Each version stores the descendant
 /// count of every large subtree. Readers count smaller subtrees by visiting them, which takes up to 2 ms.
-pub(super) const LARGE: u32 = 4096;
+pub(crate) const LARGE: u32 = 4096;
 
 /// The relative cost of visiting a znode. A visit hashes the path, so a long path counts like several znodes.
 pub(super) const fn weight(path: &str) -> u64 {

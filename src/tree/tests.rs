@@ -49,7 +49,7 @@ fn check_totals(tree: &Tree) {
         }
     }
     assert_eq!(tree.subtrees.len(), totals.values().filter(|(znodes, _)| *znodes > 1).count(), "totals in use");
-    let large = totals.iter().filter(|(path, _)| weights[**path] >= u64::from(super::subtrees::LARGE));
+    let large = totals.iter().filter(|(path, _)| weights[**path] >= u64::from(LARGE));
     assert_eq!(tree.view().large.len(), large.clone().count(), "large subtrees");
     for (path, (znodes, _)) in large {
         assert_eq!(tree.view().all_children_number(path), *znodes as usize - 1, "count of {path}");

@@ -181,8 +181,17 @@ impl Other {
     }
 }
 
+/// Connects as soon as the port is open.
 async fn connect(port: u16) -> Stream {
-    Stream::connect(SocketAddr::from(([127, 0, 0, 1], port)), LIMIT).await.expect("connects")
+    let retry = async {
+        loop {
+            match Stream::connect(SocketAddr::from(([127, 0, 0, 1], port)), LIMIT).await {
+                Ok(stream) => return stream,
+                Err(_) => sleep(Duration::from_millis(1)).await,
+            }
+        }
+    };
+    timeout(LIMIT, retry).await.expect("the port opens in time")
 }
 
 #[test]
@@ -528,12 +537,7 @@ fn learners_come_speak_and_go() {
         assert!(refused.is_err(), "the port is closed until it is wanted");
         for _ in 0..3 {
             server.peers.listen(true);
-            let learner = loop {
-                match Stream::connect(SocketAddr::from(([127, 0, 0, 1], port)), LIMIT).await {
-                    Ok(stream) => break stream,
-                    Err(_) => sleep(Duration::from_millis(1)).await,
-                }
-            };
+            let learner = connect(port).await;
             let link = server.opened().await;
             learner.write_all(b"hello").await.expect("written");
             assert!(matches!(server.next().await, Event::LinkBytes(of, bytes) if of == link && bytes == b"hello"));
@@ -587,7 +591,6 @@ fn a_part_of_the_log_goes_between_packets_and_a_broken_one_ends_the_link() {
         let port = free_port();
         let mut server = Server::start(options(1, &membership(&[(1, port, 1)])), Vec::new());
         server.peers.listen(true);
-        sleep(Duration::from_millis(1)).await;
         for is_whole in [true, false] {
             let learner = connect(port).await;
             let link = server.opened().await;
@@ -625,7 +628,6 @@ fn a_learner_that_does_not_read_is_cut_off() {
         let options = PeerOptions { link_bytes_max: 1 << 20, ..options(1, &membership(&[(1, port, 1)])) };
         let mut server = Server::start(options, Vec::new());
         server.peers.listen(true);
-        sleep(Duration::from_millis(1)).await;
         let learner = connect(port).await;
         let link = server.opened().await;
         let mut sent = 0;
@@ -652,7 +654,6 @@ fn learners_without_a_vote_share_what_may_be_queued() {
         let port = free_port();
         let mut server = Server::start(options(1, &membership(&[(1, port, 1)])), Vec::new());
         server.peers.listen(true);
-        sleep(Duration::from_millis(1)).await;
         let (mut learners, mut links) = (Vec::new(), Vec::new());
         for _ in 0..3 {
             learners.push(connect(port).await);

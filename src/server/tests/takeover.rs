@@ -81,8 +81,8 @@ fn a_standalone_server_gives_no_session_to_a_stranger() {
 fn no_member_of_an_ensemble_gives_a_session_to_a_stranger() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let members = [0, 1, 2].map(|index| ensemble.member(index).address());
-    for home in members {
-        let (owner, ConnectResponse { session, password, .. }) = protected(home);
+    // Wait for all members first: one that is still synchronizing refuses even the owner of a session.
+    for (owner, ConnectResponse { session, password, .. }) in members.map(protected) {
         assert!(members.iter().all(|member| come(*member, session, apaches(session)).is_none()));
         assert!(is_served(&owner));
         for member in members {
