@@ -6,7 +6,7 @@
 //! delay the others. Close requests of smaller sessions bypass the queue until they have together deleted one turn's
 //! worth of ephemerals. Further requests are then queued too.
 
-use super::endings::Asker;
+use super::close_queue::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
 use crate::ids::SessionId;
 use crate::pipeline::{Done, Pipeline, Sink};

@@ -2,13 +2,13 @@
 //!
 //! The functions here serve both. The [`Primary`] trait holds the differences.
 
+mod close_queue;
 mod ending;
-mod endings;
 mod requests;
 mod upkeep;
 
+pub(super) use close_queue::{Asker, Endings};
 pub(super) use ending::{continue_endings, defer_end};
-pub(super) use endings::{Asker, Endings};
 pub(super) use requests::{can_handle_now, handle_connect, handle_write, has_room_for_write};
 pub(super) use upkeep::{change_key, maintain};
 

@@ -1,7 +1,7 @@
 //! Turns the handshakes and writes of local clients into transactions.
 
+use super::close_queue::Asker;
 use super::ending::defer_end;
-use super::endings::Asker;
 use super::{Primary, add_record, has_room_for_session, transact};
 use crate::ids::SessionId;
 use crate::pipeline::{Reopened, Request, Upgrade};
