@@ -121,9 +121,6 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         target: "server",
         %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION, "server started"
     );
-    if let Some(http) = &http {
-        http.attach(server.inspector());
-    }
     let urls = http.as_ref().map(http_urls).unwrap_or_default();
     let banner = if logging::is_json() {
         json_banner(&config, address, secure, &urls)
@@ -251,7 +248,9 @@ fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>)
     let supervisor = Arc::new(Supervisor::new(staging));
     supervisor.supervise(&server);
     if let Some(http) = &http {
+        // `attach` makes the server report that it is ready, so `restore` must already work.
         http.restore_through(supervisor.clone());
+        http.attach(server.inspector());
     }
     signaled.get_or_init(|| supervisor.clone());
     say(&banner);

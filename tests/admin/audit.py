@@ -325,6 +325,10 @@ class PipedServer(ServerUnder):
         self.pipe, self.drained = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK), b""
         return ["sh", "-c", f'exec "$@" > {fifo}', "sh", *super().command()]
 
+    def is_started(self):
+        self.drain()
+        return BANNER.search(self.drained) is not None
+
     def drain(self):
         """The audit lines so far, without the startup message."""
         try:

@@ -8,6 +8,7 @@ import re
 import socket
 import ssl
 import struct
+import subprocess
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 
@@ -16,7 +17,7 @@ from tests.admin.oracle import HAS_BACKUP_COMMANDS, add_admin_ports, command, st
 from tests.lib.client import Client, Gone
 from tests.lib.ensemble import Ensemble
 from tests.lib.frames import ALL, OPEN, READ, Op, create_body, set_acl_body, string
-from tests.lib.servers import four_letters
+from tests.lib.servers import four_letters, zoo_binary
 
 
 def digest(credentials):
@@ -219,6 +220,13 @@ def start_upload(server, body):
     return sock
 
 
+def refused_while_staged(server):
+    """An export would miss the restored data, and the restore would overwrite an import."""
+    for tool in "import", "export":
+        result = subprocess.run([zoo_binary(), tool, server.config_file], capture_output=True, text=True, timeout=120)
+        assert result.returncode == 3 and "a restore is incomplete" in result.stderr, result
+
+
 def kill_during_restore():
     with standalone("zoo", KEYS) as server, ThreadPoolExecutor(1) as pool:
         fill(server, "/old", count=20, size=100_000)
@@ -241,6 +249,8 @@ def kill_during_restore():
                 os.sched_yield()
             server.kill()
             request.exception()
+            if seen("restore.staged.*"):
+                refused_while_staged(server)
             server.start()
             assert tree(server) == before and not leftovers(server), step
             assert seen("zoo-1/log.*.replaced"), step

@@ -405,7 +405,7 @@ class Ensemble:
         def settled():
             modes = self.modes()
             leading = [identity for identity, mode in modes.items() if mode == "leader"]
-            if len(leading) != 1 or None in modes.values():
+            if len(leading) != 1 or None in modes.values() or not all(self.members[each].is_started() for each in modes):
                 return None
             due = {identity: "observer" if identity in self.observers else "follower" for identity in modes}
             due[leading[0]] = "leader"

@@ -22,6 +22,7 @@ import atexit
 import ctypes
 import os
 import random
+import re
 import shutil
 import signal
 import socket
@@ -39,6 +40,9 @@ JVM_FLAGS = ["-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1
 # Keys that Apache knows only as Java system properties, under exactly these names.
 PROPERTY_ONLY = ("jute.maxbuffer", "znode.container.checkIntervalMs", "znode.container.maxPerMinute",
                  "znode.container.maxNeverUsedIntervalMs")
+HTTP_KEYS = {"admin.serverPort", "metricsProvider.httpPort"}
+# Our server's startup message, as text or JSON.
+BANNER = re.compile(rb'serves as ZooKeeper|"log":.*"server started"')
 START_SECONDS_MAX = 30.0
 STOP_SECONDS_MAX = 10.0
 
@@ -120,6 +124,7 @@ class Server:
         self.log_file = os.path.join(self.folder, "log.txt")
         self.jvm_flags = list(jvm_flags if jvm_flags is not None else JVM_FLAGS)
         self.process = None
+        self.log_start = 0              # where the output of the running process begins in the log file
         keys = {
             "tickTime": 2000,
             "dataDir": self.data_folder,
@@ -163,6 +168,7 @@ class Server:
                 file.writelines(f"{key}={value}\n" for key, value in written.items())
                 file.writelines(f"{line}\n" for line in self.extra_lines)
         with open(self.log_file, "ab") as log:
+            self.log_start = log.tell()
             self.process = _spawner.submit(
                 subprocess.Popen, self.command(), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 cwd=self.folder, start_new_session=True, preexec_fn=die_with_parent).result()
@@ -180,7 +186,7 @@ class Server:
         while True:
             if self.process.poll() is not None:
                 raise RuntimeError(f"{self.name} ended with {self.process.returncode} during startup:\n{self.log_tail()}")
-            if self.serves():
+            if self.serves() and self.is_started():
                 return
             if time.monotonic() > deadline:
                 raise RuntimeError(f"{self.name} did not serve within {seconds_max} s:\n{self.log_tail()}")
@@ -193,6 +199,15 @@ class Server:
         except OSError:
             return False
         return bool(answer) and b"not currently serving" not in answer
+
+    def is_started(self):
+        """Returns whether the HTTP ports, if any, have stopped saying "starting". They do so shortly after the client port
+        opens, and before our server prints its banner."""
+        if self.kind != "zoo" or not HTTP_KEYS & self.keys.keys():
+            return True
+        with open(self.log_file, "rb") as log:
+            log.seek(self.log_start)
+            return BANNER.search(log.read()) is not None
 
     @property
     def pid(self):
