@@ -1,4 +1,5 @@
-//! Measures a shard's codec: decoding requests, encoding responses, and a whole `getData` between the two system calls.
+//! Measures the encoding work of a shard: decoding requests and encoding responses. Also measures all the work for one
+//! `getData`, from after the socket read to before the socket write.
 //!
 //! ```sh
 //! cargo bench --bench codec

@@ -58,7 +58,7 @@ fn fill(folder: &Path, znodes: usize, snapshot: bool) {
             tree.apply(header, txn, &mut changes);
             changes.clear();
         }
-        // The log may begin after a snapshot but must not end before it, so the last record is in both.
+        // The log must not end before the snapshot does, so the last record is written to both.
         if !snapshot || header.zxid.0 > znodes as i64 {
             bytes.clear();
             TxnRecord { header: *header, txn: txn.clone(), digest: None }.encode(&mut bytes);
@@ -86,7 +86,7 @@ fn main() {
     group.warm_up_time(Duration::from_millis(100)).measurement_time(Duration::from_secs(5)).sample_size(10);
     group.sampling_mode(SamplingMode::Flat);
     let scratch = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/target")).expect("a scratch folder");
-    // In any build, a trial only checks that the benchmark runs.
+    // With `--test`, the run only checks that the benchmark works, so small trees are enough.
     let is_trial = std::env::args().any(|argument| argument == "--test");
     for znodes in if is_trial { [1_000, 10_000] } else { [100_000, 1_000_000] } {
         for (name, snapshot) in [("from the log", false), ("from a snapshot", true)] {

@@ -57,7 +57,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// The content of a znode: stat, the handle of its children's names, path and data.
+/// A stand-in for a real znode: its path, data and stat, and space for the handle to its children's names.
 #[derive(Clone)]
 struct Znode {
     path: Arc<str>,

@@ -115,8 +115,8 @@ impl HistoryId {
     ///
     /// The same file may be restored twice. If this history began with that file and the tree `has_changed` since, the
     /// id must change. Otherwise the member would get those changes back from its leader. If the tree has not changed,
-    /// the id stays the same. The member may then be the last one to be restored, and must keep the id that the others
-    /// already have.
+    /// the id stays the same. The reason is that this member may be the last one that the operator restores. It may
+    /// already have received the new id from the restored members, and must keep that id.
     #[must_use]
     pub const fn after_restore(self, hash: u64, has_changed: bool) -> Self {
         let first = Self::RESTORED_TAG << 56 | hash >> 16 << 8;

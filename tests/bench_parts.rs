@@ -1,5 +1,6 @@
 //! Runs each workload of `benches/parts` a few times, with its built-in checks. `cargo bench` and `benches/counts` use
-//! these workloads. `tests/run` does not run the benchmarks, and they once broke unnoticed.
+//! these workloads, but `tests/run` runs neither. Without this test a workload could break unnoticed, as has happened
+//! once.
 
 #[path = "../benches/parts/mod.rs"]
 mod parts;

@@ -135,7 +135,7 @@ fn time_in_which_the_server_stands_still_is_in_the_latencies_of_a_fixed_rate() {
     // Every due request is either answered or reported as never sent.
     let seen = number(&paced.run["by_operation"]["get"]["operations"]);
     assert!((5900.0..6100.0).contains(&seen), "{seen}");
-    // A closed loop sends nothing during the pause, so only the outstanding requests show it.
+    // Without `--rate`, nothing is sent during the pause, so only the requests already in flight are slow.
     let closed = against(still(), &words);
     assert!(latency(&closed, "max") >= 900_000.0 && latency(&closed, "p90") < 500_000.0, "{}", closed.stdout);
 }
@@ -243,7 +243,7 @@ fn every_workload_runs_well_and_leaves_nothing() {
     for workload in WORKLOADS {
         let small =
             ["--hosts", &hosts, "--duration", "600ms", "--warm-up", "100ms", "--keys", "200", "--watchers", "20"];
-        // Few enough for a slow machine to answer in that time.
+        // Keep few requests in flight, so that even a slow machine answers them within the short run.
         let few = ["--connections", "4", "--outstanding", "4"];
         for paced in [&[][..], &["--rate", "500", "--server-stages"]] {
             let ran = bench(&[&[workload][..], &small, &few, paced].concat());

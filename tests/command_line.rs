@@ -332,7 +332,7 @@ fn a_terminal_that_goes_ends_the_server_in_order() {
     exposed.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_zoo-server"), "run"]).current_dir(dir.path());
     exposed.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let server = Running::spawn(&mut exposed);
-    // Both the kernel and the shell send SIGHUP.
+    // When a terminal closes, the server gets SIGHUP twice: from the kernel and from the shell.
     server.signal("HUP");
     server.signal("HUP");
     let (code, err) = server.ended();

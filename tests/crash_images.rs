@@ -54,7 +54,7 @@ fn transaction(tree: &Tree, number: i64) -> Vec<u8> {
     };
     let header =
         TxnHeader { session: SessionId(7), cxid: number as i32, zxid: Zxid(number), time: WallTime(number), op };
-    // The caller computes the digest after this transaction on its own copy of the tree.
+    // The record has no digest. The caller computes it by applying the record to its own copy of the tree.
     let mut bytes = Vec::new();
     TxnRecord { header, txn, digest: None }.encode(&mut bytes);
     bytes
@@ -320,7 +320,7 @@ fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
                 continue;
             };
             *refused.entry(error.replace(|letter: char| letter.is_ascii_digit(), "")).or_default() += 1;
-            // Even without syncs, a segment is prepared only after the previous one is durably in use.
+            // Recovery must never find a gap before a later segment: even without syncs, segments start in order.
             assert!(!error.contains("the later segment"), "operation {operations}, image {seed}: {error}");
         }
     }

@@ -284,7 +284,7 @@ fn play(disk: &SimDisk) -> Member {
         }
     }
     member.settle();
-    // A new leader lacks the last records. One of them shares a frame with a record that stays.
+    // Truncate records that a new leader lacks. One of them shares a frame with a record that stays.
     member.epochs(Some(2), None);
     let last = member.history.end().0;
     member.append(1, 5);
@@ -308,7 +308,7 @@ fn play(disk: &SimDisk) -> Member {
     member.settle();
     member.handle(Command::Tick);
     member.epochs(Some(5), Some(4));
-    // The leader's history is older than this member's, which no quorum ever acknowledged.
+    // Install an older snapshot from the leader. No quorum ever acknowledged this member's newer records.
     member.install(zxid(3, 40), 30, 0x2222);
     member.append(5, 3);
     member.settle();

@@ -2,8 +2,9 @@
 //! that names the file and the offset. It must never lose data silently.
 //!
 //! Two folders are damaged: one after a clean shutdown, and one whose server was killed while idle. In both, the disk
-//! holds evidence of every acknowledged write. One case is undetectable and therefore omitted: the last acknowledged
-//! frame vanishes before a marker is written. `storage::core::tests` covers that case.
+//! holds evidence of every acknowledged write. One kind of damage cannot be detected and is omitted here: the last
+//! acknowledged frame vanishes before the marker file has recorded it as durable. `storage::core::tests` covers that
+//! case.
 
 use std::collections::BTreeMap;
 
@@ -155,7 +156,7 @@ fn folder(log_id: u64, end: End) -> Folder {
     // The rebuilt folder needs fewer steps, because it already has enough files.
     for step in if end == End::Rebuilt { 20..36 } else { 0..36 } {
         writer.create(1 + step % 4, 100 + 37 * (step as usize % 7) + if step % 9 == 4 { 2000 } else { 0 });
-        // Without a further snapshot, recovery needs all the truncated and replaced files.
+        // Take no snapshot in the rebuilt folder, so that recovery must read its truncated and replaced files.
         if step % 12 == 8 && end != End::Rebuilt {
             writer.snapshot();
         }

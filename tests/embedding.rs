@@ -31,7 +31,8 @@ fn in_child_process(body: impl FnOnce() -> TestResult) -> TestResult {
     Ok(())
 }
 
-/// Limits this process's locked memory. Root is exempt from the limit, so it becomes a user of its own.
+/// Limits this process's locked memory. Root is exempt from the limit, so a process that runs as root also switches to
+/// an unprivileged user id.
 fn limit_locked_memory(bytes: u64) {
     let limit = libc::rlimit { rlim_cur: bytes, rlim_max: bytes };
     // The kernel counts locked memory per user, so concurrent tests need different ids.
@@ -65,7 +66,8 @@ fn descriptors_and_threads() -> (usize, usize) {
     (entries("/proc/self/fd").count(), entries("/proc/self/task").filter(is_own).count())
 }
 
-/// A thread stays in /proc for a moment after it was joined.
+/// Waits until the process has the `expected` numbers of descriptors and threads. It polls, because a thread stays in
+/// /proc for a moment after it was joined.
 #[track_caller]
 fn assert_settles_at(expected: (usize, usize)) {
     let deadline = Instant::now() + PATIENCE;
@@ -284,7 +286,7 @@ fn each_call_may_come_from_another_thread() -> TestResult {
     let path = directory.path().to_owned();
     let storage = Arc::new(Mutex::new(on_new_thread(|| Storage::open(path))?));
     let server = on_new_thread(|| ZookeeperServer::builder().start())?;
-    // The storage prepares several segments in the background meanwhile.
+    // Write so much that the storage must prepare several new log segments in the background.
     for number in 0..100 {
         let (storage, server, path) = (storage.clone(), server.clone(), format!("/{number}"));
         on_new_thread(move || {
@@ -299,7 +301,7 @@ fn each_call_may_come_from_another_thread() -> TestResult {
 fn restarts_leak_no_thread_or_descriptor() -> TestResult {
     in_child_process(|| {
         let (descriptors, threads) = descriptors_and_threads();
-        // The crate page promises this for each idle executor.
+        // The crate documentation promises that each idle executor keeps four descriptors and two threads.
         let with_idle_executors = |count: usize| (descriptors + 4 * count, threads + 2 * count);
         for _ in 0..5 {
             let server = ZookeeperServer::builder().start()?;
@@ -333,7 +335,7 @@ fn failed_starts_name_the_remedy_and_leak_nothing() -> TestResult {
         assert!(error.contains("address already in use"), "{error}");
         assert_settles_at(before);
 
-        // The executor fails last, when the log thread is already running.
+        // With this limit the start fails at its last step, the executor, when the log thread is already running.
         limit_locked_memory(256 << 10);
         let server = ZookeeperServer::builder().build()?;
         for error in [message(server.start()), message(server.start()), message(Ensemble::builder(3).start())] {
@@ -352,7 +354,7 @@ fn an_ensemble_of_five_fits_the_usual_limit_of_locked_memory() -> TestResult {
         let ensemble = Ensemble::builder(5).start()?;
         ensemble.member(0).create("/test", b"one", 1)?;
         assert_eq!(ensemble.member(4).get("/test")?.0, b"one");
-        // Not every kernel enforces the limit for rings, so also check the size that the crate page promises.
+        // Some kernels do not apply the limit to io_uring rings, so also check the documented size per server.
         let per_server = lockable_bytes()? / 5;
         assert!((1..=300 << 10).contains(&per_server), "{per_server} bytes per server");
         Ok(())

@@ -139,9 +139,9 @@ fn three_servers_count_what_each_did_for_the_others() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let leader = ensemble.leader(PATIENCE).expect("one leads");
     let follower = (leader + 1) % 3;
-    // A follower that joins late receives earlier writes as history, which no metric counts.
+    // Wait for both followers first: a late one would get earlier writes by catch-up, which no metric counts.
     once(ensemble.member(leader), "both follow", |told| number(told, "zk_synced_followers") == 2);
-    // Before counting, wait until all servers have committed the key for session passwords and two sessions.
+    // Before counting, wait until the setup is committed: the session password key, two sessions and two znodes.
     let has_committed = |count| {
         move |told: &Told| {
             ["zk_commit_count", "zk_cnt_proposal_ack_creation_latency"].iter().all(|name| number(told, name) == count)
@@ -151,7 +151,7 @@ fn three_servers_count_what_each_did_for_the_others() {
     once(ensemble.member(leader), "the key, a session and a znode", has_committed(3));
     ensemble.member(follower).create("/of-follower", b"", 0).expect("made");
     let leader_before = once(ensemble.member(leader), "a session and a znode more", has_committed(5));
-    // The follower has applied every write that it has answered.
+    // No waiting is needed here, because the follower has applied every write that it has answered.
     let follower_before = once(ensemble.member(follower), "it serves", |_| true);
     ensemble.member(leader).create("/a", b"", 0).expect("made");
     for version in 1..=SETS as i32 {
@@ -212,7 +212,7 @@ fn three_servers_count_what_each_did_for_the_others() {
         since(told, &follower_before, "zk_cnt_proposal_ack_creation_latency") >= all
     });
 
-    // Several transactions may share a sync where the quorum is faster than this disk.
+    // If the other servers form a quorum faster than this one syncs, several transactions may share a sync.
     for (told, before) in [(&of_leader, &leader_before), (&of_follower, &follower_before)] {
         let syncs = since(told, before, "zk_stage_sync_cnt");
         assert!((1..=all).contains(&syncs), "{syncs} syncs for {all} transactions");

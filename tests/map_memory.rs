@@ -1,5 +1,6 @@
-//! Checks that the versioned map frees all its memory. The pins are dropped once before the writer, and once after it
-//! on another thread. This is a separate test binary, because its allocator counts every byte of the process.
+//! Checks that the versioned map frees all its memory. A pin keeps an old version of the map alive. In one run the pins
+//! are dropped before the map's writer, and in another run after it, on another thread. This is a separate test binary,
+//! because its allocator counts every byte of the process.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::VecDeque;
@@ -70,7 +71,7 @@ fn edit_with_versions_alive(pins_go_first: bool) {
         }
         if step % 10 == 0 {
             pins.push_back(heap.cut());
-            // Some pins stay for long, as a snapshot's pin would.
+            // Drop pins from the middle, so that the oldest ones live long, as a snapshot's pin would.
             if pins.len() > 20 {
                 let keep = pins.len() / 2;
                 pins.remove(keep);
@@ -99,7 +100,7 @@ fn all_memory_is_given_back() {
         let before = HELD.load(Ordering::SeqCst);
         edit_with_versions_alive(pins_go_first);
         let after = HELD.load(Ordering::SeqCst);
-        // The harness may write a line meanwhile.
+        // Allow a small difference, because the test harness may allocate to print a line meanwhile.
         assert!((after - before).abs() < 4096, "{} bytes are left", after - before);
     }
 }

@@ -3,8 +3,9 @@
 //! Each trial prints its measurements (`cargo test --test rt_trials -- --nocapture`). They run one at a time and take
 //! about half a minute in total. `ZOO_TRIAL_SECONDS=3600` sets the duration of each long trial.
 //!
-//! A lost wake-up shows as a stall. The executors' ticker would hide it, so the ticker is set to an hour. The trials
-//! depend only on progress, not on the speed of the machine.
+//! A lost wake-up shows as a stall. Each executor has a periodic timer, the ticker, which would end the stall and hide
+//! the bug. The trials therefore set its period to an hour. They depend only on progress, not on the speed of the
+//! machine.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ fn trial_length(default_seconds: u64) -> Duration {
     Duration::from_secs(asked.unwrap_or(default_seconds))
 }
 
-/// Without the ticker that would hide a lost wake-up.
+/// Executor options with a tick of one hour, because a frequent tick would hide a lost wake-up.
 fn bare() -> Options {
     Options { tick: HOUR, ..Options::default() }
 }
@@ -254,7 +255,7 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
 
     watch_progress(&stages, length);
     stop.store(true, Ordering::Relaxed);
-    // The thread drops its sender, A ends, then B.
+    // The shutdown cascades: the thread drops its sender, which ends executor A, which ends executor B.
     thread.join().expect("ends well");
     for client in clients {
         client.join().expect("ends well");
@@ -328,7 +329,7 @@ fn start_shards(listener: Listener, options: &Options) -> (Sender<()>, Vec<JoinH
                 }
             }
         });
-        // The senders are dropped with the task above, and the shards end.
+        // When this returns, the accepting task and its senders are dropped, which ends the shards.
         stopped.recv_many(&mut Vec::new(), 1).await.expect_err("nothing is sent, only dropped");
     }));
     (stop, shards)
@@ -392,7 +393,7 @@ fn connect(addr: SocketAddr) -> TcpStream {
 fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     let _alone = alone();
     let files = limits::raise_open_files().expect("raised").soft;
-    // Both ends are in this process.
+    // Each connection takes two descriptors, because both of its ends are in this process.
     let count = usize::try_from(files.saturating_sub(200) / 2).unwrap_or(usize::MAX).min(10_000);
     let listener = listen();
     let addr = listener.local_addr();

@@ -23,7 +23,7 @@ use zoo_server::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, field}
 use zoo_server::storage::{DurableTree, DurableTreeOptions};
 use zoo_server::time::WallTime;
 
-/// Checksums without optimisation are slow.
+/// The number of mutated inputs. A debug build runs fewer, because unoptimized checksums are slow.
 const EXECUTIONS: u64 = if cfg!(debug_assertions) { 4_000 } else { 100_000 };
 
 struct Random(u64);
@@ -175,8 +175,9 @@ fn no_bytes_make_a_reader_panic() {
     assert!(count < 1000 || answers.len() > 100, "mutants reach many places: {}", answers.len());
 }
 
-/// The tests do not run the guided fuzzing of `tests/fuzz/run`. They run its seeds, also with a few bytes changed, so
-/// that its targets keep up with the formats.
+/// The test suite does not run the coverage-guided fuzzer (`tests/fuzz/run`). This test runs the fuzz targets on their
+/// seed inputs instead, both unchanged and with a few bytes changed. It fails if a target no longer matches the file
+/// formats.
 #[test]
 fn the_targets_of_guided_fuzzing_run() {
     type Target = fn(&[u8]) -> u64;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// From `fn` to the closing brace. There are no exceptions.
+/// The maximum number of lines of a function, from `fn` to the closing brace. There are no exceptions.
 const FUNCTION_LINES_MAX: usize = 80;
 
 /// A module's path, as in `["storage", "log"]`.

@@ -113,7 +113,7 @@ const WORKS: &[Work] = &[
     Work { name: "proposal-of-32", requests: 32, make: || proposals(32) },
 ];
 
-/// Decode, look up, encode.
+/// The read workload: decodes a request, looks up the znode and encodes the response.
 fn reads(op: OpCode) -> Box<dyn FnMut()> {
     let mut reads = Reads::new(op, ZNODES, 10_000);
     Box::new(move || {
@@ -121,7 +121,7 @@ fn reads(op: OpCode) -> Box<dyn FnMut()> {
     })
 }
 
-/// Decode, prepare, apply, the log's frame, publish, answer.
+/// The write workload: decodes, prepares, applies, logs, publishes and answers a batch of requests.
 fn writes(batch: usize) -> Box<dyn FnMut()> {
     let mut writes = Writes::new(ZNODES);
     let frames: Vec<_> = (0..64).map(|_| writes.requests(batch)).collect();

@@ -38,7 +38,8 @@ impl Log {
     }
 
     /// Moves the writes to a dedicated thread, as in a server whose log must not block reads. The caller waits for each
-    /// write, so each thread is woken once. The thread ends when the returned value is dropped.
+    /// write, so a write wakes the log thread once and the caller once. The log thread ends when the returned closure
+    /// is dropped.
     pub(crate) fn apart(mut self) -> io::Result<impl FnMut() -> io::Result<()> + Send> {
         let (ask, asked) = mpsc::channel::<()>();
         let (tell, told) = mpsc::channel();

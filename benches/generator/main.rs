@@ -9,8 +9,8 @@
 //! cargo bench --bench generator -- --serve --log /some/file --apart  # by a thread of its own
 //! ```
 //!
-//! Prints the requests per second, and per second of the generator's CPU time. Other load on the machine does not
-//! affect the latter.
+//! Prints two rates: requests per second of elapsed time, and requests per second of the generator's CPU time. Other
+//! load on the machine does not affect the second rate.
 
 mod log;
 mod responder;

@@ -19,7 +19,8 @@ use zoo_server::wire::op::OpCode;
 use zoo_server::wire::response::{put_header_reply, put_reply};
 use zoo_server::wire::stat::Stat;
 
-/// The number of digits at the end of the generator's paths and at the start of its data.
+/// The load generator ends each path with a key number of this many digits, and starts the znode's data with the same
+/// digits.
 const DIGITS: usize = 9;
 
 /// The longest time that the responder sleeps before it checks whether to stop.
@@ -27,7 +28,8 @@ const TICK: Duration = Duration::from_millis(20);
 
 const LISTENER: usize = usize::MAX;
 
-/// The responder's data and misbehavior. The numbers count getData requests.
+/// The size of the responder's data, and the ways in which it misbehaves. In the fields below, "the n-th request"
+/// counts only getData requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Character {
     /// Bytes of data in each znode.
@@ -208,9 +210,9 @@ impl Serving {
 
 struct Replies {
     character: Character,
-    /// The getData response, except for the xid and the digits.
+    /// The template of a getData response. Each response fills in the xid and the key's digits.
     data: Vec<u8>,
-    /// The exists and setData response, except for the xid.
+    /// The template of an exists or setData response. Each response fills in the xid.
     stat: Vec<u8>,
     requests: u64,
     sessions: i64,

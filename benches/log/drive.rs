@@ -1,5 +1,5 @@
-//! Drives the real log core and ring on a real folder, with batches that produce frames of an exact length.
-//! `fio-profiles/run` compares the results with fio's writes of that length.
+//! Drives the real log core and io_uring on a real folder. The batches are sized so that each log frame has an exact
+//! length. `fio-profiles/run` compares the results with fio's writes of that length.
 //!
 //! The loop is that of `server/log_thread.rs` (take, step, wait, complete, report), but the replica's work runs on the
 //! same thread. As in a loaded server, the next batch is built while a frame is being written, and waits in the core's
@@ -124,8 +124,8 @@ impl Log {
         }
     }
 
-    /// Waits until the core has zero-filled its segments. Waiting for a quiet period would not do, because the final
-    /// sync may be slow.
+    /// Waits until the log core reports that its segments are zero-filled. A period without disk completions would not
+    /// prove this, because the final sync may just be slow.
     pub(crate) fn settle(&mut self) {
         while !self.core.is_prepared() {
             self.step();

@@ -115,7 +115,7 @@ fn run(work: Work) {
                 log.wait();
                 log.settle();
                 plan.warm_up = 16;
-                // With the second segment in use, a third would be prepared.
+                // Stay in the first segment: once the second is in use, the log starts to zero-fill a third.
                 plan.frames_max = (segment as usize - (1 << 20)) / frame;
             }
             let measured = measure(&mut log, plan);
@@ -146,7 +146,7 @@ fn print(log: &Log, frame: usize, measured: &Measured) {
 
 fn read(folder: &Path, time: Duration) {
     let mut log = Log::begin(folder, None, Options::default());
-    // More than a segment's worth, so that the first is full.
+    // Write more than one segment holds, so that the first segment is full when it is read.
     let plan = Plan {
         frame_len: 1 << 20,
         ahead: 1,
@@ -175,7 +175,7 @@ fn criterion() {
     let scratch = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/target")).expect("a scratch folder");
     for records in [1, 10, 100, 1_000, 5_000] {
         let mut log = Log::begin(&scratch.path().join(records.to_string()), None, Options::default());
-        // A long frame would keep the segments from being prepared.
+        // Start with a short frame, because a long one would keep the log from zero-filling its segments.
         let first = log.batch_of_records(1);
         log.append(first);
         log.wait();

@@ -20,7 +20,7 @@ pub const DATA_LEN: usize = 100;
 /// Some wall-clock time.
 pub const WALL: WallTime = WallTime(1_700_000_000_000);
 
-/// Children of one znode: as many as a directory of services may have.
+/// The number of children per parent znode. A service registry may have this many entries under one znode.
 const FAN_OUT: usize = 1000;
 
 /// The path of the n-th znode.

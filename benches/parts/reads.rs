@@ -1,4 +1,5 @@
-//! A shard's work between two system calls: serving reads, and firing watches for a published change.
+//! The work that a shard does between reading from a socket and writing to it: serving reads, and firing watches for a
+//! published change.
 
 use zoo_server::ids::{SessionId, Zxid};
 use zoo_server::pipeline::auth;
@@ -14,7 +15,7 @@ use zoo_server::wire::watch_event::{EventType, put_event_frame};
 
 use super::{Numbers, path, tree_of};
 
-/// The maximum output that one socket's turn produces before the responses are sent.
+/// A shard sends a connection's responses once it has produced this many bytes of them.
 const OUT_LEN: usize = 64 << 10;
 
 /// Consecutive request frames of one kind for random znodes, and the state to answer them from.
@@ -37,7 +38,7 @@ impl Reads {
             put_request(&mut frames, Xid(xid as i32), op, &path(numbers.below(znodes)));
         }
         let (watches, options) = (WatchTable::new(3), auth::Options::default());
-        // The tree's nodes live as long as a version of them does.
+        // The tree can be dropped here, because the version keeps the tree's nodes alive.
         Self { version: tree.create_version(), watches, options, frames, at: 0, out: Vec::with_capacity(OUT_LEN * 2) }
     }
 

@@ -41,7 +41,7 @@ struct Follower {
     /// The last logged zxid, which the disk reports at the end of a turn.
     logged: Zxid,
     committed: Zxid,
-    /// Epochs to be reported as saved.
+    /// The epochs that the simulated disk will report to this follower as saved.
     saved: (Epoch, Epoch),
 }
 

@@ -64,7 +64,8 @@ pub fn answer_not_allowed(word: Word) -> String {
     format!("{} is not executed because it is not in the whitelist.\n", word.name())
 }
 
-/// The response while the server is not serving requests. The trace mask still comes from [`Status`].
+/// The response while the server is not serving requests. `gtmk` and `stmk` work even then, and read the trace mask
+/// from [`Status`].
 pub fn answer_not_serving(word: Word, status: &Status) -> String {
     match word {
         Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk | Word::TelnetClose => answer(word, status),
@@ -388,7 +389,7 @@ fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensembl
         tell("observer_master_id", &master);
     }
     if ensemble.leader.is_some() {
-        // Apache has no metric for a learner's lag. Its closest equivalent is a queue length.
+        // This metric is specific to zoo-server. Apache reports only the length of each learner's queue, not its lag.
         for (learner, lag) in &ensemble.lags {
             tell(&format!("{learner}_learner_lag"), lag);
         }
@@ -404,7 +405,8 @@ fn metric(out: &mut String, name: &str, value: &Value<'_>) {
     }
 }
 
-/// Prints a latency in milliseconds, as the five `mntr` lines of a summary and four percentiles.
+/// Prints a latency in milliseconds for `mntr`: five lines for the summary (see `summary`), and four lines for the
+/// percentiles.
 fn summary_with_percentiles(out: &mut String, name: &str, values: &Histogram) {
     summary(out, name, values.tally(), 1000);
     for (quantile_name, quantile) in [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)] {

@@ -1,8 +1,8 @@
 //! Server metrics, under Apache's names.
 //!
-//! Each thread keeps its own [`Figures`], so recording never blocks. They are merged for a response. Latencies are
-//! recorded in microseconds and reported in milliseconds, as in Apache. Per-operation and per-stage latencies are in
-//! [`crate::latency`].
+//! Each thread keeps its own [`Figures`], so recording never blocks. The copies of all threads are merged when a
+//! response needs them. Latencies are recorded in microseconds and reported in milliseconds, as in Apache.
+//! Per-operation and per-stage latencies are in [`crate::latency`].
 
 use std::time::Duration;
 
@@ -58,9 +58,9 @@ names! {
         StaleReplies = "stale_replies",
         /// TLS connections closed because the server was not serving.
         ClosedNotServing = "cnxn_closed_without_zk_server_running",
-        /// Znode changes in the batches that this server started.
+        /// Znode changes in the batches of transactions that this server created.
         ChangesQueued = "outstanding_changes_queued",
-        /// Queued znode changes that are no longer waiting for their commit.
+        /// The changes counted by `ChangesQueued` that no longer wait for their commit.
         ChangesRemoved = "outstanding_changes_removed",
         /// Learners that the leader synchronized by sending the missing records.
         DiffSyncs = "diff_count",
@@ -74,9 +74,9 @@ names! {
         ProposalsReceived = "learner_proposal_received_count",
         /// Transactions whose commit a learner received.
         CommitsReceived = "learner_commit_received_count",
-        /// Clients that named this ensemble (`EnsembleAuthenticationProvider`).
+        /// Clients that authenticated with this ensemble's name (`EnsembleAuthenticationProvider`).
         EnsembleNamed = "ensemble_auth_success",
-        /// Clients that named a different ensemble.
+        /// Clients that authenticated with the name of a different ensemble.
         OtherEnsembleNamed = "ensemble_auth_fail",
         /// Clients whose ensemble name was not checked.
         EnsembleNotCompared = "ensemble_auth_skip",
@@ -134,7 +134,8 @@ names! {
         InflightDiffs = "inflight_diff_count",
         /// Like `InflightDiffs`, for SNAP.
         InflightSnaps = "inflight_snap_count",
-        /// The number of waiting transactions, sampled whenever a batch starts.
+        /// The number of transactions in each batch that this server created. They all waited in the queue until the
+        /// batch started.
         PrepQueueSize = "prep_processor_queue_size",
         /// The number of requests that a learner took from its shards in one iteration of its event loop.
         LearnerQueueSize = "learner_request_processor_queue_size",
@@ -204,15 +205,15 @@ names! {
         SyncQueue = "sync_processor_queue_time_ms",
         /// From passing a transaction to the log until the replica knows that it is durable.
         SyncQueueAndFlush = "sync_processor_queue_and_flush_time_ms",
-        /// The time to prepare a session close. It is measured as the replica's event handling time in the loop
-        /// iteration that closes the session.
+        /// The time to prepare a session close. It is approximated by the time that the replica spends handling events
+        /// in the loop iteration that closes the session.
         CloseSessionPrep = "close_session_prep_time",
         /// A read's wait for earlier writes of its session.
         ReadCommitProc = "read_commitproc_time_ms",
         /// The same values as `Update`, on ensemble members.
         WriteCommitProc = "write_commitproc_time_ms",
-        /// The time to commit and publish a write from another server's client. It is measured as the duration of the
-        /// replica's loop iteration that does this work.
+        /// The time to commit a write that a client sent to another server, and to make it visible on this server. It
+        /// is approximated by the duration of the replica's loop iteration that does this work.
         ServerWriteCommitted = "server_write_committed_time_ms",
     }
 }
@@ -232,8 +233,8 @@ impl Latency {
 
 /// The metrics of one thread, or of several threads merged.
 ///
-/// A metric exists once it is declared or recorded. Other metrics are not reported, because an unmeasured zero would be
-/// misleading.
+/// A metric is reported only after it has been declared or a value has been recorded for it. Reporting zero for a
+/// metric that nothing measures would be misleading.
 #[derive(Clone, Debug)]
 pub struct Figures {
     counters: [Option<u64>; Counter::ALL.len()],

@@ -44,7 +44,7 @@ impl Json {
         Self::Object(entries.into_iter().map(|(key, value)| (key.to_string(), value.into())).collect())
     }
 
-    /// Prints the value. Only nested objects increase `indent`, because an array stays on the line on which it begins.
+    /// Prints the value. Nested objects increase `indent`. Arrays do not, because their items do not start new lines.
     fn print(&self, out: &mut fmt::Formatter<'_>, indent: usize) -> fmt::Result {
         match self {
             Self::Null => out.write_str("null"),

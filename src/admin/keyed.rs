@@ -1,4 +1,5 @@
-//! Metrics per namespace and per learner. `mntr` names them `KEY_NAME`, as Apache does.
+//! Metrics per namespace and per learner. As in Apache, `mntr` puts the namespace or the learner's id before the
+//! metric's name: `KEY_NAME`.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +53,8 @@ pub struct LearnerFigures {
     pub ack_latency: Option<Histogram>,
 }
 
-/// The sums over all quotas in a namespace. As in Apache, a value that a quota does not set is added as -1.
+/// The sums of the limits and of the usage over all quotas in a namespace. As in Apache, a value that a quota does not
+/// set counts as -1 in the sum.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaSums {
     pub(super) count_limit: i64,

@@ -134,7 +134,8 @@ pub fn leader(status: &Status) -> Option<Fields> {
     ])
 }
 
-/// `monitor`: the lines of `mntr`, so that both always have the same metrics.
+/// The fields of `monitor`. They are parsed from the output of `mntr`, so that both commands always have the same
+/// metrics.
 pub fn monitor(status: &Status) -> Fields {
     let field = |line: &str| {
         let (name, value) = line.strip_prefix("zk_")?.split_once('\t')?;
@@ -183,7 +184,7 @@ pub fn server_stats(status: &Status, uptime_ms: u64) -> Fields {
         "min_latency" => server.latency.min() / 1000,
         "num_alive_client_connections" => server.connections,
         "auth_failed_count" => monitor.auth_failed,
-        // Apache counts the next two values only with Netty, so zero is also its default output.
+        // Apache counts the next two values only with Netty. With its default NIO transport, it also reports zero.
         "non_mtlsremote_conn_count" => 0,
         "non_mtlslocal_conn_count" => 0,
         "uptime" => uptime_ms,

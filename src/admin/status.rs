@@ -24,8 +24,8 @@ pub struct Status {
     pub connections: Vec<ConnectionStatus>,
     /// The sessions and their ephemeral znodes, for `dump`.
     pub sessions: SessionStatus,
-    /// `wchc`, `wchp`, `wchs`: the data watches of each session. These are the watches set by getData and exists, and
-    /// persistent and recursive watches. Child watches are excluded.
+    /// The data watches of each session, for `wchc`, `wchp` and `wchs`. They include the watches set by getData and
+    /// exists, as well as persistent and recursive watches. Child watches are excluded.
     pub watches: BTreeMap<SessionId, BTreeSet<String>>,
     /// The metrics for `mntr`.
     pub monitor: MonitorStatus,
@@ -282,7 +282,7 @@ pub struct ConnectionStatus {
 }
 
 impl ConnectionStatus {
-    /// Java's interest set: 1 to read, 4 to write.
+    /// The bit mask of Java's `SelectionKey.interestOps`: 1 if the connection is reading, plus 4 if it is writing.
     pub(super) fn interest_ops(&self) -> u8 {
         u8::from(self.reading) + 4 * u8::from(self.writing)
     }
@@ -297,7 +297,8 @@ pub struct ConnectionSession {
     pub last_op: Option<OpCode>,
     /// Negotiated timeout, milliseconds.
     pub timeout_ms: u32,
-    /// xid of the last request answered; `None` if it was a ping or the like.
+    /// The xid of the last request that was answered. `None` if there is none, or if its xid was negative, as for a
+    /// ping.
     pub last_cxid: Option<i32>,
     /// zxid of the last answer.
     pub last_zxid: Zxid,

@@ -16,8 +16,9 @@ pub const BUILT_ON: &str = match option_env!("ZOO_BUILT_ON") {
     None => "2026-11-22 00:00 UTC",
 };
 
-/// `3.9.5-zoo-server-0.1.0, built on ...`: the shape of Apache's `Version.getFullVersion`. Strict clients and scanners accept letters,
-/// digits, dots and hyphens only.
+/// The full version in the format of Apache's `Version.getFullVersion`: `3.9.5-zoo-server-0.1.0, built on ...`. The
+/// part before the comma has only letters, digits, dots and hyphens, because strict clients and scanners accept nothing
+/// else there.
 pub fn full_version() -> String {
     format!("{ZOOKEEPER_VERSION}-zoo-server-{VERSION}, built on {BUILT_ON}")
 }

@@ -128,8 +128,9 @@ fn has_data(folder: &Path) -> bool {
     names.any(|name| name.starts_with("log.") || name.starts_with("snapshot."))
 }
 
-/// Adds Apache's files to the list. In their names the hexadecimal zxid has no leading zeros, whereas our names always
-/// have 16 digits.
+/// Appends Apache's files (`others`) to the list of our files (`all`), and skips those that are already listed. The
+/// names usually differ: Apache writes the hexadecimal zxid without leading zeros, whereas our names always have 16
+/// digits.
 fn add_others<T>(all: &mut Vec<T>, others: impl Iterator<Item = T>, name: impl Fn(&T) -> String) {
     let own: Vec<_> = all.iter().map(&name).collect();
     all.extend(others.filter(|other| !own.contains(&name(other))));

@@ -259,7 +259,8 @@ fn found_json(file: &str, found: &Found) -> Value {
 struct Judged {
     records: u64,
     is_digest_checked: bool,
-    /// The last gap in Apache's log. A snapshot contains the missing transactions.
+    /// The last gap in Apache's log, as the zxids before and after it. The gap is harmless, because a snapshot contains
+    /// the missing transactions.
     gap: Option<(Zxid, Zxid)>,
 }
 
@@ -278,8 +279,9 @@ impl fmt::Display for Judged {
     }
 }
 
-/// Reads the whole log as recovery does, which also checks the links between the files and the log's marker file. Then
-/// rebuilds the tree and compares its digest with the digest in each record.
+/// Verifies a log in this server's format. First reads the whole log as recovery does. This checks the log's marker
+/// file, and that each segment continues the previous one. Then rebuilds the tree, and compares the tree's digest with
+/// the digest stored in each record.
 fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
@@ -302,8 +304,8 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     Ok(Judged { records, is_digest_checked, gap: None })
 }
 
-/// Checks that the newest state can be recovered from a folder of Apache ZooKeeper. Unlike ours, its log records are
-/// not linked to the previous record.
+/// Checks that the newest state can be recovered from a folder of Apache ZooKeeper. Apache's log records, unlike ours,
+/// do not refer to the previous record, so gaps are detected by comparing consecutive zxids.
 fn judge_apache(folder: &Path) -> Result<Judged, String> {
     let [mut snapshots, mut logs] = [ReadOnlyFolder::new(folder), ReadOnlyFolder::new(folder)];
     let (mut records, mut last, mut gap) = (0, None, None);

@@ -2,8 +2,8 @@
 //! name.
 //!
 //! Any client can cause the same log line many times, for example with invalid data or wrong passwords. Without a
-//! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and one more per
-//! [`PERIOD`]. Further lines are counted and summarized at the end of the period or at exit.
+//! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and after that one
+//! line per [`PERIOD`]. Further lines are suppressed, and their number is logged at the end of the period or at exit.
 //!
 //! Each call site counts its lines separately for each subject. The subject is the address that the line names, or the
 //! server id if the line names no address. A flood of lines about an unknown server therefore does not suppress lines
@@ -30,7 +30,7 @@ use tracing_subscriber::layer::Context;
 /// Burst size per call site and subject.
 const LINES_MAX: u32 = 20;
 
-/// Number of addresses and servers that a call site counts separately.
+/// Maximum number of subjects (addresses or server ids) for which one call site keeps separate line counts.
 const SUBJECTS_MAX: usize = 32;
 
 /// Interval between summaries of suppressed lines.
@@ -133,7 +133,8 @@ impl LogLimit {
         false
     }
 
-    /// Ends the period and returns its summaries. Each call site may then log one more line per subject.
+    /// Ends the period, and returns a summary for each call site that had lines suppressed. Also decrements every line
+    /// count, so that each call site may log one more line per subject (address or server id).
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {

@@ -185,8 +185,8 @@ fn open_audit_log(config: &config::AuditConfig) -> Result<AuditLog, Failure> {
     })
 }
 
-/// The minimum limit on the process's address space. It includes the space that threads reserve but do not use. With a
-/// lower limit, the server fails at startup or on its first connections.
+/// The smallest address space limit (`ulimit -v`) that the server accepts, in bytes. The limit also counts memory that
+/// threads reserve but never use. With a lower limit, the server would fail at startup or on its first connections.
 const ADDRESS_SPACE_MIN: u64 = 512 << 20;
 
 fn check_address_space(limit: u64) -> Result<(), Failure> {
@@ -226,8 +226,9 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
 /// The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP does not count as a second
 /// signal, because a closing terminal can send it twice.
 ///
-/// During an import or the recovery, a signal ends the process at once. That is safe, because both survive a crash. The
-/// handler is needed even then, because PID 1 of a container ignores signals that have no handler.
+/// During an import or the recovery, a signal ends the process at once. That is safe, because both operations are
+/// crash-safe. The default signal action cannot be used for this: in a container the server may be PID 1, which ignores
+/// signals that have no handler.
 fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<signal::Watch> {
     let exit = |code: u8| {
         // Only the log lines need flushing: acknowledged writes are already on disk.

@@ -24,7 +24,7 @@ pub(super) struct Supervisor {
 
 #[derive(Default)]
 struct State {
-    /// Stops the newest server.
+    /// Stops the server that was started last. A restore starts a new server, which replaces this function.
     stop: Option<Box<dyn Fn() + Send>>,
     is_shutting_down: bool,
     /// The channel for the result of a pending restore. It is set when the restore has staged its snapshot file, and

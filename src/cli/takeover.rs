@@ -37,9 +37,10 @@ const USED: &str = "zoo-1.used";
 /// both are renamed, the next start finds the marker and finishes the renaming.
 const SET_ASIDE: &str = "set-aside";
 
-/// File in `dataDir` that preserves two values of an ensemble member during an import: its accepted epoch, and whether
-/// its history is in doubt (may lack acknowledged writes). An example is `7 false`. The file is needed from the time
-/// the old `zoo-1` is renamed until the new `zoo-1` is complete.
+/// File in `dataDir` that preserves two values of an ensemble member while an import replaces `zoo-1`. The first is the
+/// member's accepted epoch. The second says whether its history is in doubt, which means that it may lack acknowledged
+/// writes. For example, the file may contain `7 false`. It is needed from the time the old `zoo-1` is renamed until the
+/// new `zoo-1` is complete.
 const PROMISED: &str = "zoo-1.promised";
 
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
@@ -217,7 +218,7 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     if let Some(own) = judged.own {
         let prepare = || {
             if epochs.is_some() {
-                // With `--use version-2`, the import may be older than `zoo-1` and lack acknowledged writes.
+                // `--use version-2` can import data older than `zoo-1`, which may then lack acknowledged writes.
                 let in_doubt = judged.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
@@ -259,7 +260,7 @@ fn read(
         how.damage = Damage::CutAt(last);
     }
     let folders = apache_folders(config);
-    // Apache creates this folder at its first start. If it is missing, the volume is probably not mounted.
+    // Apache creates its log folder at its first start. If that folder is missing, its volume is probably not mounted.
     let is_mounted = folders.logs.exists();
     if !is_mounted && options.ensemble.is_none() {
         return Err(log_is_not_mounted(&folders.logs));
@@ -321,7 +322,7 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let Ok(name) = fs::read_to_string(folder.join(SET_ASIDE)) else { return Ok(()) };
     let name = if name.is_empty() { format!("{FOLDER}.until-now") } else { name };
-    // Rename the snapshots' folder last. It holds the marker, which must stay until the log's folder is renamed.
+    // Rename the folder in `dataDir` last: it holds the `SET_ASIDE` marker, which is needed until both are renamed.
     let mut parents = vec![&config.storage.data_log_dir, &config.storage.data_dir];
     parents.dedup();
     for parent in parents {
@@ -332,7 +333,7 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
         if is_there {
             let renamed = fs::rename(&source, &target).and_then(|()| File::open(parent)?.sync_all());
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
-            // Remove the marker. Otherwise, if the operator moves the folder back, it would be renamed again.
+            // Remove the marker, or a folder that the operator moves back would be renamed again at the next start.
             let _ = fs::remove_file(target.join(SET_ASIDE));
             tracing::info!(target: "import", folder = %target.display(), "renamed outdated data folder");
         }
@@ -376,7 +377,8 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
     })
 }
 
-/// Runs a command that may create files in `zoo-1`, and corrects their owner even if the command fails.
+/// Runs a command that may create files in `zoo-1`. Afterwards, even if the command has failed, files that were created
+/// as root get the owner of the enclosing folder.
 fn with_folders(
     args: &ConfigArgs,
     command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,

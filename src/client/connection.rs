@@ -121,7 +121,7 @@ impl Connection<'_> {
         }
     }
 
-    /// Sends the first frames, then gives callers access to the connection.
+    /// Sends the client's identities, watches and queued requests. Only then lets callers write to the connection.
     fn enter_connected(&self, grant: &Grant) -> io::Result<()> {
         let connected =
             if grant.is_read_only { ConnectionState::ConnectedReadOnly } else { ConnectionState::Connected };
@@ -165,8 +165,8 @@ impl Connection<'_> {
 
     /// Reads responses and sends pings until the connection ends. Returns the reason.
     fn serve(&mut self) -> io::Error {
-        // Like Apache's client, give up after two thirds of the timeout, which leaves one third to find another server.
-        // Ping after one third.
+        // Like Apache's client, ping after one third of the session timeout. Give up on a silent server after two
+        // thirds, which leaves one third to find another server.
         let silence_max = self.shared.state().timeout * 2 / 3;
         let mut last_receive = Instant::now();
         loop {
@@ -265,7 +265,7 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Auth responses arrive in order. Resent identities go first and have no waiting caller, so they get `None`.
+    // Auth responses are matched by order. Resent identities come first, and no caller waits for them, so queue `None`.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }

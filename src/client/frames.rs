@@ -8,8 +8,8 @@ use crate::wire::op::OpCode;
 
 /// Maximum length of a frame from a server. A longer one means that the stream is not ZooKeeper's protocol.
 ///
-/// The limit is above any sensible `jute.maxbuffer` (1 MiB by default), because responses such as long child lists can
-/// exceed that.
+/// The limit is far above any sensible `jute.maxbuffer` (1 MiB by default), because a response such as a long child
+/// list can be longer than `jute.maxbuffer`.
 const FRAME_LEN_MAX: usize = 256 << 20;
 
 /// The number of bytes that one read requests.

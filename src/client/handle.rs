@@ -156,7 +156,7 @@ impl Client {
         let (caller, receiver) = mpsc::channel();
         let is_full = |state: &State| state.pending.len() >= PENDING_MAX;
         let (mut writer, mut state) = loop {
-            // Wait for fewer pending requests. Do not hold the writer: the background thread needs it to reconnect.
+            // Wait until the queue has room. Do not hold the writer lock: the background thread needs it to reconnect.
             drop(self.shared.wait_while(None, is_full));
             let writer = self.shared.writer();
             let state = self.shared.state();
@@ -167,8 +167,8 @@ impl Client {
         if !state.connection.is_alive() || state.is_closing {
             return Err(state.failure());
         }
-        // Set this before sending. The server disconnects after its response, and that disconnect must not be reported
-        // as a connection loss.
+        // Set `is_closing` before sending. The server disconnects after it has answered closeSession, and that
+        // disconnect must not be reported as a connection loss.
         state.is_closing = op == OpCode::CLOSE_SESSION;
         state.last_xid = next_xid(state.last_xid);
         let xid = Xid(state.last_xid);

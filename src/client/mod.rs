@@ -61,7 +61,7 @@
 //!
 //! - Requests in flight then fail with [`ErrorCode::CONNECTION_LOSS`]. They may or may not have been applied, so the
 //!   client never repeats them.
-//! - Requests made while disconnected wait for the current pass over the server list. They fail with
+//! - Requests made while disconnected wait until the client has reconnected or has tried every server. They fail with
 //!   [`ErrorKind::Unreachable`] if no server can be reached.
 //! - After a reconnect, the client resends its identities and watches before anything else.
 //! - An expired session stays expired. The caller must create a new client.

@@ -43,7 +43,7 @@ pub enum WatcherType {
     PersistentRecursive = 5,
 }
 
-/// Selects one of the tables. `setWatches2` has a list for each.
+/// The kind of a watch. The client keeps one table for each kind, because `setWatches2` has one path list for each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WatchKind {
     /// `getData`, or `exists` on an existing znode.
@@ -114,7 +114,7 @@ impl Watches {
             _ => return,
         };
         let senders = self.tables[kind as usize].entry(watch.path).or_default();
-        // Remove dropped handles, or repeatedly setting and dropping a watch on an unchanged znode would leak memory.
+        // Forget dropped `Watch` handles. They would otherwise pile up if a caller keeps watching an unchanged znode.
         senders.retain(|sender| !sender.is_disconnected());
         senders.push(watch.sender);
     }

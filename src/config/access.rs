@@ -60,8 +60,9 @@ impl AccessConfig {
     }
 }
 
-/// A client must authenticate with one of these schemes (`AuthenticationHelper`). Empty if authentication is optional.
-/// A setting that this server cannot enforce is an error, because ignoring it would admit unauthorized clients.
+/// Returns the schemes with one of which a client must authenticate (Apache's `AuthenticationHelper`). The set is empty
+/// if authentication is optional. Fails if this server cannot enforce a setting, because ignoring the setting would
+/// admit unauthorized clients.
 fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Result<BTreeSet<String>, ConfigError> {
     let unprotected = |setting: &Setting, problem: String, advice: &str| {
         ConfigError::new(ErrorKind::Unprotected, problem, advice).key(&setting.key).at(Some(setting.place.clone()))

@@ -12,8 +12,8 @@ use super::stores::{self, Purpose, StoreType};
 use super::{ConfigError, ErrorKind, Location, properties};
 use crate::tls::{Connector, HostNames, Keys, TlsError};
 
-/// A key that Apache does not have: a PEM file with the private key, if `ssl.keyStore.location` has only the
-/// certificate.
+/// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
+/// only the certificate. Apache ZooKeeper has no such setting.
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
 /// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. They replace Java's

@@ -5,9 +5,9 @@
 //! replica and the log get the first cores, so a larger machine has the same layout as a smaller one, with more shards
 //! added.
 //!
-//! If all disk interrupts go to one core, that core counts as the first core, and the log runs on it. This avoids a
-//! cross-core wake-up when a disk operation completes (see `rt/interrupts.rs`). On the development machine it saves 50
-//! us per unbatched write.
+//! If a single core handles all interrupts of the log's disk, that core is moved to the front of the core list, and the
+//! log thread runs on it. This avoids a cross-core wake-up when a disk operation completes (see `rt/interrupts.rs`). On
+//! the development machine it saves 50 us per unbatched write.
 //!
 //! With one core, all threads share it. With two cores, the log gets one core. The shard and the replica run as one
 //! thread on the other, so they call each other directly instead of waking each other.
@@ -37,8 +37,8 @@ pub const SHARDS_MAX: usize = 256;
 const SHARED_CORES_MAX: usize = 4;
 
 /// Default time, in microseconds, that a replica or log thread on a dedicated core polls for work (spins) before it
-/// sleeps. The default is close to the cost of a cross-core wake-up, which is 5 to 40 us. With that limit, a wait costs
-/// at most twice as much as if the thread knew in advance whether to spin or to sleep.
+/// sleeps. The default is close to the cost of a cross-core wake-up, which is 5 to 40 us. A short wait then avoids the
+/// wake-up. A long wait pays for both the spin and the wake-up, which is about twice the cost of sleeping at once.
 pub const SPIN_US_DEFAULT: u32 = 50;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
@@ -60,7 +60,7 @@ impl Machine {
     }
 }
 
-/// Where the threads run. Numbers are the kernel's, as in `taskset`.
+/// The core on which each thread runs. Cores are numbered as by the kernel and `taskset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cores {
     /// The core of each shard. Several shards may have the same core.

@@ -34,7 +34,7 @@ pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
     let path = data_dir.join("myid");
     let text = match fs::read(&path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-        // If `dataDir` is not a folder, `prepare` reports it.
+        // Treat these errors as a missing `myid`. If `dataDir` is not a folder, `prepare` reports that later.
         Err(error)
             if matches!(
                 error.kind(),
@@ -112,8 +112,8 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
 /// data. Its vote could then elect a leader that lacks acknowledged writes (ZOOKEEPER-2325). Call this after
 /// [`prepare`].
 ///
-/// In this situation Apache's server would wait for the other members to elect a leader, and then sync from that
-/// leader. This server refuses to start, and leaves the decision to the operator.
+/// Apache's server would let such a member wait for the others to elect a leader, and then sync from that leader. This
+/// server instead refuses to start, and leaves the decision to the operator.
 pub fn check_voter(
     data_dir: &Path,
     data_log_dir: &Path,
@@ -145,17 +145,17 @@ pub fn check_voter(
 /// were copied by hand or the log is lost. The operator must confirm that the server may start anyway
 /// ([`take_initialize`]). Call this after [`prepare`].
 ///
-/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. That file
-/// normally also declares the member to be new. The caller must not read it that way in this case, because the member
-/// may have lost writes together with its log.
+/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. Normally
+/// that file also means that the member is new. If the result is true, the caller must not treat the member as new,
+/// because it may have lost writes together with its log.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
     // Also accept segments that are misplaced in `dataDir`. Opening the disk rejects them later, with better advice.
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
-    // Accept a crash while a leader's snapshot was replacing an empty log, which briefly leaves no segment. The log
-    // folder then still has other files, whereas an unmounted folder has none.
+    // A crash while a leader's snapshot replaces an empty log can leave no segment, although nothing is lost. In that
+    // case the log folder still has other files, which distinguishes it from an unmounted folder.
     let is_replaced = names(data_dir).iter().any(|name| installed_zxid(name).is_some());
     if is_replaced && !names(data_log_dir).is_empty() {
         return Ok(false);

@@ -19,7 +19,7 @@ const MASK: &str = "********";
 /// may put the password itself there by mistake.
 const SECRET_ENDINGS: [&str; 3] = ["password", "passwordpath", "superdigest"];
 
-/// Keys that end with a number or a name, and whose values are harmless.
+/// Prefixes of keys such as `server.1` or `authProvider.sasl`, whose values are harmless to show.
 const FAMILIES: [&str; 5] = ["server", "group", "weight", "authProvider", "superUser"];
 
 /// The configuration without secrets.
@@ -66,8 +66,8 @@ fn shown(key: &str, value: &str) -> Shown {
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };
     }
     let key = key.to_ascii_lowercase();
-    // Hide values that may include a secret by accident: `#` starts a trailing comment, which properties files do not
-    // support, and `=` suggests two settings on one line.
+    // Hide values that may include a secret by accident. After a `#`, the operator may have written a comment, which
+    // the properties syntax keeps as part of the value. A `=` suggests that two settings are on one line.
     let has_more = value.contains(['#', '=']);
     if has_more || SECRET_ENDINGS.iter().any(|end| key.ends_with(end)) { Shown::Key } else { Shown::KeyAndValue }
 }

@@ -65,7 +65,7 @@ impl ConfigFiles {
 /// Prefix of the comment that stores this server's own `server.N` line if the configuration lacks it.
 const NOT_A_MEMBER: &str = "# not a member: ";
 
-/// Prefix of the comments that record the members that zoo.cfg had.
+/// Prefix of the comment lines in a dynamic file that record which members zoo.cfg listed when the file was written.
 const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 
 /// Base name of the dynamic files if the server has no zoo.cfg.
@@ -122,9 +122,9 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     entries.filter_map(|entry| version(entry.path())).collect()
 }
 
-/// Whether this file came with a volume copied from another machine. The file lists its own members, and also the
-/// members that zoo.cfg had when the file was written. It counts as copied if the addresses in the current zoo.cfg
-/// match neither list.
+/// Whether this dynamic file came with a volume that was copied from another machine. The file contains two member
+/// lists: the saved configuration, and the members that zoo.cfg had when the file was written. The file counts as
+/// copied if the addresses in the current zoo.cfg match neither list.
 pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
     let Ok(text) = fs::read_to_string(file) else { return false };
     let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
@@ -246,8 +246,8 @@ impl DynamicFiles {
 impl ConfigStore for DynamicFiles {
     fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String> {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
-        // Save the proposal first, so that the next start knows both configurations after a crash between the two
-        // writes.
+        // Save the proposed configuration before the committed one. After a crash between the two writes, the next
+        // start then still knows both configurations.
         let version = last_seen.map(|last_seen| last_seen.version);
         if let Some(last_seen) = last_seen
             && version != saved.last_seen

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The files, in the order in which `zkEnv.sh` reads them.
 pub(super) const NAMES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 
-/// Stands for the output of a command. No real variable can contain it.
+/// Placeholder for the output of a command substitution, which is not run. It is unambiguous, because a shell variable
+/// cannot contain a NUL character.
 pub(super) const UNKNOWN: char = '\0';
 
 /// Variables of the environment by name.
@@ -67,7 +68,7 @@ fn execute(words: &[Word], variables: &mut Variables, unset: &mut BTreeSet<Strin
         return false;
     }
     for (word, (name, value)) in words.iter().filter_map(|word| Some((word, word.assignment()?))) {
-        // Do not report an unset variable that is being appended to, or an unset `*JVMFLAGS`. Both are common.
+        // Report unset variables, except in two common, harmless cases: `X="$X more"`, and any `*JVMFLAGS` variable.
         unset.extend(word.unset.iter().filter(|unset| unset.as_str() != name && !unset.ends_with("JVMFLAGS")).cloned());
         match name.strip_suffix('+') {
             Some(name) => variables.entry(name.to_owned()).or_default().push_str(value),

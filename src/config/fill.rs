@@ -27,8 +27,8 @@ const STANDALONE_SESSION_SERVER_ID: ServerId = ServerId(1);
 /// How long shutdown waits before it drops connections. SIGTERM must stop the server within a second.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Default limit of concurrent TLS handshakes. Apache's server has no default limit, but more handshakes would only
-/// time out.
+/// Default limit of concurrent TLS handshakes. Apache's server has no limit by default. This server has one, because
+/// with more handshakes in progress they would time out before they complete.
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
 /// The length limit for log records is never set below this value, because a record can be much longer than its
@@ -36,9 +36,10 @@ const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 /// record lists all ephemerals of the session, although its request is short.
 const RECORD_LEN_MIN: usize = 8 << 20;
 
-/// The maximum length of a transaction, in bytes, chosen so that Apache's servers can read its record. They reject a
-/// record that is longer than `jute.maxbuffer` plus an extra allowance. By default that sum is twice `jute.maxbuffer`.
-/// A request within `jute.maxbuffer` yields such a long record only if its ACLs have many `auth` entries.
+/// Returns the maximum length of a transaction, in bytes. The limit ensures that Apache's servers can read every log
+/// record. They reject a record that is longer than `jute.maxbuffer` plus an allowance, by default twice
+/// `jute.maxbuffer` in total. A valid request can exceed this limit only if its ACLs have many `auth` entries, because
+/// each of those expands to the client's identities.
 fn txn_bytes_max(request_len_max: usize) -> usize {
     let apaches_max = request_len_max.saturating_add(request_len_max.max(1024));
     apaches_max.saturating_sub(pipeline::TXN_OVERHEAD_BYTES).max(pipeline::TXN_OVERHEAD_BYTES)
@@ -279,8 +280,8 @@ impl QuorumConfig {
                 local_session_upgrading: self.local_sessions_upgrading,
                 accept_unknown: self.tuning.accept_unknown,
                 force_snapshot_sync: self.tuning.force_snapshot_sync,
-                // The default is far above Apache's 500, so a learner that was away for a minute gets a diff instead of
-                // a snapshot.
+                // Keep far more transactions in memory than Apache's default of 500. A learner that was away for a
+                // minute then gets a diff instead of a snapshot.
                 history: HistoryOptions {
                     count_max: defaults.replica.history.count_max.max(self.tuning.history_len as usize),
                     count_min: self.tuning.history_len as usize,
@@ -325,7 +326,8 @@ impl QuorumConfig {
     }
 }
 
-/// Without a host, uses the IPv6 wildcard address if IPv6 is available. It also accepts IPv4.
+/// Returns the socket address to listen on. If `listen` has no host, uses the wildcard address. The IPv6 wildcard is
+/// preferred if the machine supports IPv6, because it also accepts IPv4 connections.
 fn address(listen: Listen, has_ipv6: bool) -> SocketAddr {
     let any = if has_ipv6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     listen.host.map_or_else(|| SocketAddr::new(any, listen.port), |host| host.with_port(listen.port))

@@ -65,11 +65,11 @@ pub struct AdminConfig {
 
 impl HttpConfig {
     pub(super) fn read(settings: &mut Settings, file: Option<&Path>) -> Result<Self, ConfigError> {
-        // As in Apache's server, every other value enables it.
+        // As in Apache's server, any value other than `false` enables the admin server.
         let is_enabled = settings.text("admin.enableServer").is_none_or(|setting| setting.value != "false");
         let admin = if is_enabled { Some(AdminConfig::read(settings)?) } else { None };
         let idle_ms = u64::try_from(settings.lenient_int("admin.idleTimeout", IDLE_TIMEOUT_DEFAULT_MS)).unwrap_or(0);
-        // Jetty treats zero as "no timeout". Here it means a day.
+        // Jetty, which Apache uses, treats zero as "no timeout". This server uses a timeout of one day instead.
         let idle_timeout = if idle_ms > 0 { Duration::from_millis(idle_ms) } else { Duration::from_hours(24) };
         let interval_ms = settings.lenient_int("admin.rateLimiterIntervalInMS", RATE_LIMIT_DEFAULT_MS);
         Ok(Self {

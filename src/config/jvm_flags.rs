@@ -64,7 +64,7 @@ const FILE_ONLY: &[&str] = &[
     "version",
 ];
 
-/// Keys that keep clients out, each with the value that turns this protection off.
+/// Keys that can lock out unauthenticated clients. Each is paired with the value that turns its protection off.
 const PROTECTIONS: &[(&str, &str)] =
     &[("sessionRequireClientSASLAuth", "false"), ("enforce.auth.enabled", "false"), ("allowSaslFailedClients", "true")];
 

@@ -33,13 +33,15 @@ pub(super) struct MemberLines {
 pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
-    /// Whether `clientPort` in zoo.cfg overrides the client address in this line. It does if the line is not part of
-    /// the committed configuration, because zoo.cfg is only updated to match committed lines.
+    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is the case if `line` is not part
+    /// of the committed configuration. zoo.cfg is updated only when a configuration is committed, so until then the two
+    /// may legitimately differ.
     pub(super) defers_to_client_port: bool,
 }
 
 impl MemberLines {
-    /// Takes the lines of zoo.cfg and the command line, and looks for newer ones.
+    /// Starts from the membership lines of zoo.cfg and the command line (`lines`), and looks for a newer configuration
+    /// in the dynamic files.
     pub(super) fn read(
         settings: &mut Settings,
         lines: Vec<MemberLine>,
@@ -115,8 +117,9 @@ impl MemberLines {
         self.is_in_data_dir
     }
 
-    /// Where reconfigurations save the members. If the command line lists members, they are not saved through zoo.cfg.
-    /// Otherwise zoo.cfg and the command line would contradict each other at the next start.
+    /// Returns where reconfigurations save the members. If the command line lists members, reconfigurations leave
+    /// zoo.cfg unchanged and save in `dataDir`. A rewritten zoo.cfg would contradict the command line at the next
+    /// start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),
@@ -215,10 +218,10 @@ fn saved_in_data_dir(
     None
 }
 
-/// The newest proposed configuration, if it is newer than the committed one. There is one exception: the committed
-/// configuration has no version, and the proposal's version is the first zxid of an epoch. Such a proposal changes no
-/// members and is ignored. Apache's servers before ZOOKEEPER-3829 leave such files behind, regardless of
-/// `reconfigEnabled`.
+/// Returns the newest proposed configuration, if it is newer than the committed one. A proposal is ignored if its
+/// version is the first zxid of an epoch and the committed configuration has no version. Such a proposal does not come
+/// from a reconfiguration and changes no members. Before ZOOKEEPER-3829, Apache's servers wrote one at the start of an
+/// epoch and left its file behind, regardless of `reconfigEnabled`.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

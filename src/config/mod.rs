@@ -11,14 +11,14 @@
 //! | `zoo.replica.core` | core of the replica | the first core; on a 2-core machine, the second core |
 //! | `zoo.log.core` | core of the log | the first core on a machine with up to 4 cores, otherwise the second core |
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
-//! | `zoo.spin` | microseconds that replica and log look for work before they sleep | 0 with up to 4 cores, else 50 |
+//! | `zoo.spin` | microseconds that the replica and log threads poll for work before they sleep | 0 with up to 4 cores, else 50 |
 //!
 //! There are three deliberate differences from Apache's server:
 //!
 //! - Old snapshots are purged unless `autopurge.purgeInterval` disables purging.
 //! - `jute.maxbuffer`, `readonlymode.enabled` and `znode.container.*` also work in the file, with or without the
 //!   `zookeeper.` prefix. Apache reads them only as Java system properties.
-//! - If a setting excludes unauthenticated clients and this server cannot enforce it, the server refuses to start.
+//! - If a setting requires clients to authenticate and this server cannot enforce it, the server refuses to start.
 
 //!
 //! Each field of [`Config`] covers one topic, such as sessions or storage. Each topic has its own source file with its

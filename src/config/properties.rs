@@ -1,8 +1,8 @@
 //! Java's Properties syntax, in which every zoo.cfg is written.
 //!
-//! A file is a sequence of natural lines. A trailing backslash joins a line to the next, whose leading whitespace is
-//! dropped. A joined line has a key, a separator and a value. The separator is whitespace, or one `=` or `:` with
-//! optional whitespace. The value includes trailing whitespace.
+//! A file is a sequence of natural lines, which is Java's term for physical lines. A trailing backslash joins a line to
+//! the next, whose leading whitespace is dropped. A joined line has a key, a separator and a value. The separator is
+//! whitespace, or one `=` or `:` with optional whitespace. The value includes trailing whitespace.
 //!
 //! A leading `#` or `!` starts a comment, which cannot be continued. `\t`, `\n`, `\r`, `\f` and `\uXXXX` are escapes,
 //! and any other escaped character stands for itself. The encoding is ISO-8859-1. Source:
@@ -67,7 +67,7 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // A lone backslash adds no text, so the next line may still be a comment, as in Java.
+            // As in Java, skip blank lines and comments until the entry has text, even after a line with only `\`.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {

@@ -34,7 +34,7 @@ pub struct QuorumConfig {
     pub sync_limit: u32,
     /// `connectToLearnerMasterLimit`, ticks; 0 stands for `initLimit`.
     pub connect_to_learner_master_limit: u32,
-    /// The role, which the list of members decides.
+    /// Whether this server is a participant or an observer. Its `server.N` line decides this.
     pub peer_type: PeerType,
     /// `localSessionsEnabled`.
     pub local_sessions: bool,

@@ -35,7 +35,7 @@ pub struct SecurityConfig {
     pub x509_scheme: bool,
     /// `superUser`, `superUser.N`.
     pub sasl_super_users: BTreeSet<String>,
-    /// `letAnySaslUserDoX`.
+    /// `letAnySaslUserDoX`: the ACL id that matches every SASL user.
     pub any_sasl_user: Option<String>,
     /// `X509AuthenticationProvider.superUser`.
     pub x509_super_user: Option<String>,

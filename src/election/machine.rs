@@ -144,12 +144,12 @@ pub struct Election {
     own: Vote,
     /// Whether this server's history may lack writes that it has acknowledged.
     is_unproven: bool,
-    /// The epoch that this server had accepted when it began to listen.
+    /// This server's acceptedEpoch at the time when it began to collect the other servers' votes (see `listening`).
     promised: Epoch,
     /// Set while this server is *listening*: it collects the other servers' votes before it votes itself.
     listening: Option<Listening>,
-    /// The best candidate that the other servers reported while this server listened. This server does not vote for a
-    /// worse one.
+    /// The best candidate that the other servers reported while this server was collecting their votes (see
+    /// `listening`). This server never votes for a worse candidate.
     pledge: Option<Vote>,
     proposal: Vote,
     /// The winning vote. The server sends it while it is not looking.
@@ -167,8 +167,8 @@ pub struct Election {
     /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
     reminded: BTreeSet<ServerId>,
     /// The peers in an older round that were already sent this server's proposal, each with its round. A peer gets the
-    /// proposal only once per round. The limit matters if the peer does not know this server as a voter: the peer then
-    /// stays in its round and answers, and the two would answer each other forever.
+    /// proposal only once per round. The limit matters if the peer does not know this server as a voter. Such a peer
+    /// stays in its old round and replies, so without the limit the two would answer each other forever.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -348,7 +348,7 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // Start a new round: voters that do not know the proposed configuration reject this candidate.
+                // Our candidate is a voter only in the proposed configuration. Some voters reject it, so start over.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -550,9 +550,10 @@ impl Election {
         }
     }
 
-    /// Switches to the later round of a voter that has no candidate. That voter is a joining server, which may not vote
-    /// for itself before its configuration is committed. It may therefore need this server's vote to find a candidate.
-    /// If this server stayed in its own round, each would wait forever for the other to switch.
+    /// Switches to a later round after a vote without a candidate arrived from that round. The sender is a joining
+    /// server, which may not vote for itself before its configuration is committed. It may therefore need this server's
+    /// vote to find a candidate. If this server stayed in its own round, each server would wait forever for the other
+    /// to switch.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -581,7 +582,7 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // Our reply needs a candidate, or an Apache sender drops it and never learns our round. So adopt one.
+            // If we have no candidate, adopt the sender's. Apache would drop our reply otherwise, and miss our round.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -649,7 +650,7 @@ impl Election {
                 return;
             }
         }
-        // Store this round's votes too, so that a leader's early and late followers count together (ZOOKEEPER-1732).
+        // Add this round's votes to `established` too, so that followers of all rounds count together (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
         if self.is_following(&supporters) && self.leads_itself(&self.established, &vote) {
@@ -664,7 +665,8 @@ impl Election {
     }
 
     /// Whether the leader itself confirms that it leads (`checkLeader`). Without this check, servers could keep
-    /// electing a crashed leader. If the votes name this server, they must be from its current round.
+    /// electing a crashed leader. If `vote` names this server as leader, the vote must instead be from this server's
+    /// current round.
     fn leads_itself(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> bool {
         if vote.leader == self.options.my_id {
             return vote.election_epoch == self.round;
@@ -721,8 +723,8 @@ impl Election {
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
-        // Send the outcome to all voters. Peers that still look learn it, and it becomes the message that is resent on
-        // a reconnect. Resending an old vote instead would give the peer a candidate that nobody follows.
+        // Send the outcome to all voters, so that looking peers learn it. It also replaces our last vote as the message
+        // that is resent after a reconnect. That old vote could give the peer a candidate that nobody follows.
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

@@ -47,8 +47,8 @@ const REQUESTS_MAX: u32 = 1000;
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
 /// How many file descriptors HTTP connections must leave free. The reserve is needed because the server stops if the
-/// log cannot open a file. ZooKeeper client connections must leave a third more descriptors free than this. Health
-/// checks can therefore still connect when the clients have reached their limit.
+/// log cannot open a file. The reserve for ZooKeeper client connections is a third larger, so those connections reach
+/// their limit first. Health checks can then still connect.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -94,7 +94,7 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
 /// Returns the socket, unless it would use a reserved descriptor. In that case, evicts a connection and tries to move
 /// the socket to the freed descriptor.
 async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
-    // The kernel assigns the lowest free descriptor number, so at least that many files are already open.
+    // The kernel assigns the lowest free descriptor, so the socket's number is a lower bound on the open files.
     let fits =
         |socket: &TcpStream| u64::from(socket.as_raw_fd().unsigned_abs()) + files_reserved(files_max) < files_max;
     if fits(&socket) {

@@ -55,7 +55,8 @@ impl Connections {
         self.open.push(Connection { address, activity, task });
     }
 
-    /// Closes one connection from the address with the most connections. Prefers the one that has been idle longest.
+    /// Closes one connection of the client address that has the most connections. Among those, it prefers the
+    /// connection that has been idle longest.
     ///
     /// Only the older half of the port's connections can be evicted. Otherwise, on a port full of busy connections,
     /// each new connection would evict the previous new one before the server has read its request.

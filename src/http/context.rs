@@ -27,8 +27,8 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// of requests therefore takes only a small part of the time of the shards and the replica.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest pause between two status queries of the same kind. On a busy server a query takes long, but mostly
-/// because it waits. Its duration then overstates its cost, so a longer pause is not needed.
+/// The longest pause between two status queries of the same kind. The pause grows with a query's duration, as an
+/// estimate of its cost. On a busy server that estimate is too high, because the query spends most of its time waiting.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
@@ -109,7 +109,7 @@ impl Context {
         let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // A separate task holds the place in the queue. Otherwise clients could bypass the queue by disconnecting.
+        // Hold the queue's lock in a separate task, so that a client cannot release it early by disconnecting.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;

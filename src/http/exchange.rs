@@ -99,7 +99,8 @@ async fn copy_frames<B: hyper::body::Body<Data = Bytes> + Unpin>(mut body: B) ->
     Ok(bytes.into())
 }
 
-/// Whether the headers show that the peer is a proxy. Its address and certificate then say nothing about its users.
+/// Whether the headers show that the peer is a proxy. A proxy's address and certificate do not identify the user who
+/// sent the request.
 pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
     let is_from_proxy =
         |name: &str| matches!(name, "forwarded" | "x-real-ip" | "via") || name.starts_with("x-forwarded-");

@@ -38,8 +38,8 @@ pub enum Access {
     /// is ignored in that case, because by default any client can change it.
     #[default]
     SuperUser,
-    /// The command's `admin.*.enabled` setting is `true`. The super user may run the command, and so may each identity
-    /// that has its own entry with all permissions in the ACL of `/`.
+    /// The command's `admin.*.enabled` setting is `true`. The super user may run the command. So may any identity to
+    /// which the ACL of `/` grants all permissions by name. An entry for `world:anyone` does not count.
     RootAcl,
 }
 

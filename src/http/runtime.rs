@@ -153,8 +153,8 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
 fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
     // The worker threads inherit the priority.
     limits::lower_priority();
-    // Tokio panics if it has no worker and cannot start one, as under a limit on threads or address space. So the first
-    // worker starts now, and workers never exit.
+    // Start the first worker now; workers never exit. Tokio would panic if it later had no worker and could not start
+    // one, for example because of a limit on threads or address space.
     drop(runtime.spawn_blocking(|| ()));
     let _ = runtime.block_on(stopped);
     // Shutdown must not wait for a worker that formats a large response.

@@ -61,7 +61,8 @@ impl Tally {
     }
 }
 
-/// Latencies in microseconds, in a fixed amount of memory. See the module documentation.
+/// A histogram of latencies in microseconds, in a fixed amount of memory. The `latency` module documentation gives its
+/// size and precision.
 #[derive(Clone, Debug)]
 pub struct Histogram {
     tally: Tally,

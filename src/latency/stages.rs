@@ -52,7 +52,7 @@ named! {
         Sync = "sync",
         /// From sending the request or proposal until the commit.
         Quorum = "quorum",
-        /// From the commit until the shard has the version.
+        /// From the commit until the responding shard has received the new tree version.
         Publish = "publish",
         /// From the finished response until it is written to the socket.
         Answer = "answer",

@@ -43,20 +43,21 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
     all.and(Perms::ALL) == all
 }
 
-/// Check results are cached for clients with more identities than this.
+/// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// If a client's identities take at most this many bytes in total, each `auth` entry of an ACL is expanded to its own
-/// copy of them, as in Apache. Above this size, the `auth` entries are merged first.
+/// An `auth` entry in an ACL stands for all of the client's authenticated identities. If the identities take at most
+/// this many bytes in total, each `auth` entry is expanded separately, as in Apache. Otherwise the `auth` entries are
+/// first merged into one, so that the identities are stored only once.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// A cached check result, with its ACL. The cache is keyed by the ACL's memory address, so it keeps the ACL alive to
 /// prevent another ACL from reusing that address.
 type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 
-/// Caches the check results of one request, keyed by the ACL's memory address and the wanted permissions. The
-/// operations of a request mostly repeat the same check, and a client may have a thousand identities. For a client with
-/// few identities, nothing is cached or allocated.
+/// Caches the results of one request's permission checks, keyed by the ACL's memory address and the wanted permissions.
+/// A check is slow if the client has many identities (it may have a thousand), and the operations of a request mostly
+/// repeat the same check. For a client with few identities, nothing is cached or allocated.
 #[derive(Default)]
 pub(super) struct Verdicts(RefCell<Option<Box<Known>>>);
 
@@ -206,8 +207,8 @@ pub fn fixup<'a>(
     Ok(AclList::from_entries(stored.iter()))
 }
 
-/// The number of `auth` entries that are expanded to the client's identities, for an ACL with `brought` such entries.
-/// It is 1 if the entries are merged first; see [`with_one_auth`].
+/// How many times the client's identities are stored when an ACL with `brought` entries of the scheme `auth` is
+/// expanded. Normally they are stored once per entry. The result is 1 if [`with_one_auth`] merges the entries first.
 pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
     let is_long = || identities.iter().map(Acl::len_with).sum::<usize>() > SHORT_IDENTITIES_BYTES;
     if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }
@@ -233,7 +234,7 @@ fn with_one_auth<'l>(mut entries: Vec<Acl<'l>>, identities: &[Id<'_>]) -> Vec<Ac
 }
 
 /// Removes duplicate entries and keeps the order (`PrepRequestProcessor.removeDuplicates`). An ACL may have 40,000
-/// entries, so only entries with the same hash are compared.
+/// entries, so comparing all pairs would be too slow. Only entries with the same hash are compared.
 fn without_repetitions<'l>(list: &'l AclList<'_>, hash: impl Fn(&[u8]) -> u64) -> Vec<Acl<'l>> {
     let mut entries: Vec<Acl<'l>> = list.iter().collect();
     let hash_of = |acl: &Acl<'_>| {

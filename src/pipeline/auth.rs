@@ -312,7 +312,8 @@ fn hash_buckets(entries: usize) -> u32 {
     buckets
 }
 
-/// The generated `Id.hashCode`, followed by `ConcurrentHashMap.spread`.
+/// Java's hash of an identity, which determines its position in Apache's set of identities: `Id.hashCode`, followed by
+/// `ConcurrentHashMap.spread`.
 fn hash_of(id: &Id<'_>) -> u32 {
     let of_string =
         |text: &str| text.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));

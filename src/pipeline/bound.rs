@@ -48,8 +48,8 @@ impl Pipeline {
             }),
             OpCode::RECONFIG => {
                 let present = self.tree.view().znode(CONFIG_PATH).and_then(|znode| znode.data()).map_or(0, <[u8]>::len);
-                // The stored configuration spells out each member's role, hosts and weight. A member's stored text is
-                // at most 16 times as long as the shortest text with which a request can add that member.
+                // The stored configuration spells out each member's role, hosts and weight, which a request may omit. A
+                // member's stored text is therefore up to 16 times as long as its text in the request.
                 CONFIG_PATH.len() + 64 + present + 16 * request.body.len()
             }
             OpCode::CREATE_SESSION | OpCode::CHECK | OpCode::DELETE_CONTAINER => 0,
@@ -80,7 +80,8 @@ impl Pipeline {
         ENVELOPE + self.closed_paths_len(session).unwrap_or_default()
     }
 
-    /// The bytes of paths in this session's `closeSession` record. `None` if the list is disabled or would be too long.
+    /// The number of bytes that the list of ephemerals takes in this session's `closeSession` record. `None` if the
+    /// record will have no list, because `closeSessionTxn.enabled` is off or the list would be too long.
     pub(super) fn closed_paths_len(&self, session: SessionId) -> Option<usize> {
         let max = self.options.close_session_txn.then(|| self.close_paths_bytes_max())?;
         // Stop at the limit: a session may have hundreds of thousands of ephemerals.

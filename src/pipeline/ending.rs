@@ -5,8 +5,8 @@
 //!    such a session at once. Apache's servers and earlier releases of this server do not recognize the mark. If the
 //!    client reconnected, they would keep the session although some of its ephemerals are gone. So as long as such a
 //!    server may become leader, every session ends in one transaction.
-//! 2. `multi`s delete the ephemerals, one [step](super::Options::ending_step) at a time.
-//! 3. When at most one step remains, a normal `closeSession` ends the session.
+//! 2. A series of `multi`s deletes the ephemerals. Each deletes a [limited number](super::Options::ending_step).
+//! 3. When the remaining ephemerals fit in one transaction, a normal `closeSession` ends the session.
 
 use std::borrow::Cow;
 
@@ -42,7 +42,7 @@ impl Pipeline {
         let deletions = self.next_ephemerals(session).into_iter();
         let subs = deletions.map(|path| SubTxn { op: OpCode::DELETE, txn: Txn::Delete { path: Cow::Owned(path) } });
         let txn = Txn::Multi(subs.collect());
-        // Use no session, so that the transaction is not mistaken for the reply to a client request.
+        // Leave out the session id, so that no server matches this transaction to a request of the client.
         let header = self.next_header(now, SessionId::NONE, 0, OpCode::MULTI);
         self.commit(header, txn, sink);
         self.logged(header, ErrorCode::OK)
@@ -63,9 +63,9 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins a long end, that is, marks its session as closing in several transactions. The mark
-/// is a createSession with both a special cxid and a special timeout. A client of an Apache follower cannot forge the
-/// mark, because it cannot choose both values.
+/// Whether this transaction begins a long end, which is the closing of a session in several transactions. Such a
+/// transaction is a createSession with both a special cxid and a special timeout. A client of an Apache follower cannot
+/// forge it, because the client cannot choose both values.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

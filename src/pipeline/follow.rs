@@ -197,7 +197,8 @@ impl Pipeline {
     }
 
     /// Marks the installed state as fuzzy: a snapshot from an Apache leader may include effects of transactions after
-    /// its zxid. Digests are not compared until [`Pipeline::end_fuzzy`] is called or another state is installed.
+    /// its zxid. The digest of such a state need not match the leader's. Digests are therefore not compared until
+    /// [`Pipeline::end_fuzzy`] is called or another state is installed.
     pub const fn begin_fuzzy(&mut self) {
         self.is_fuzzy = true;
     }
@@ -225,9 +226,10 @@ impl Pipeline {
     }
 }
 
-/// Appends the reply to the local request that produced this transaction. It equals the reply of [`Pipeline::process`].
+/// Appends the reply to a request that this server forwarded, built from the transaction that the request produced. The
+/// reply is identical to the one that [`Pipeline::process`] would write.
 ///
-/// createSession has no such reply: see [`Followed::created`].
+/// This function does not build the reply to a createSession. Use [`Followed::created`] for that.
 pub fn answer_of(followed: &Followed<'_>, awaiting: &Awaiting, out: &mut Vec<u8>) -> Answered {
     let Followed { header, txn, applied, .. } = followed;
     let (xid, zxid) = (awaiting.xid, header.zxid);

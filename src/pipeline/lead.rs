@@ -6,8 +6,8 @@
 //! for the next term.
 //!
 //! Invariants:
-//! - Every forwarded write produces a transaction with the request's session and xid, if necessary an error
-//!   transaction. The learner's client waits for it.
+//! - Every forwarded write produces a transaction with the request's session and xid, because the learner waits for
+//!   one before it replies to its client. A rejected write produces an error transaction.
 //! - No zxid is assigned twice, and the counter never overflows into the next epoch (ZOOKEEPER-1277).
 
 use super::{Done, Pipeline, Request, Sink};
@@ -175,7 +175,7 @@ impl Pipeline {
             | OpCode::SET_DATA
             | OpCode::SET_ACL => self.single(now, request, true, sink),
             OpCode::RECONFIG => self.reconfig(now, request, true, sink),
-            // Clients may not send these, but an Apache learner forwards them and its client waits for a reply.
+            // Clients may not send these operations. An Apache learner forwards them anyway, and waits for a result.
             OpCode::CHECK | OpCode::DELETE_CONTAINER => {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
                 self.commit_error(header, ErrorCode::UNIMPLEMENTED, sink)
@@ -195,7 +195,7 @@ impl Pipeline {
             // Do not revive a closing session, because some of its ephemerals may already be deleted.
             return self.commit_error(header, ErrorCode::SESSION_EXPIRED, sink);
         }
-        // `MOVED` is a marker, not a learner's link. Do not store it: the session's end must be reported to the owner.
+        // Do not store the placeholder `MOVED` as the owner. The session's end must be reported to a real connection.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);

@@ -51,9 +51,11 @@ pub enum Route {
     Answered(Done),
     /// Forward the request to the leader.
     Forward {
-        /// If set, first forward a createSession for the same session, with xid 0 and this timeout as its body.
+        /// Set if the session must be upgraded to a global one first. Before it forwards the request, the caller must
+        /// then forward a createSession for the same session, with xid 0 and this timeout as its body.
         upgrade_ms: Option<i32>,
-        /// For [`Awaiting::refused`](super::Awaiting::refused).
+        /// An error that this server has already found in the request. The caller stores it in
+        /// [`Awaiting::refused`](super::Awaiting::refused).
         refused: Option<ErrorCode>,
     },
 }
@@ -68,7 +70,8 @@ pub enum LearnerReopened {
         /// The timeout granted, in milliseconds.
         timeout_ms: i32,
     },
-    /// Like `AskLeader`, but the leader must also check the password. The session must not change until it has.
+    /// Like `AskLeader`, but the leader must also check the password. This server must not change the session before
+    /// the leader has confirmed the password.
     LetLeaderCheck {
         /// The timeout granted, in milliseconds.
         timeout_ms: i32,
@@ -222,8 +225,8 @@ impl Pipeline {
         (timeout_ms, owner)
     }
 
-    /// On a learner: decides whether to forward a client request to the leader, and answers it otherwise. `sync` is
-    /// forwarded like a write but produces no transaction.
+    /// On a learner: decides whether a client request must be forwarded to the leader. If not, writes the reply. `sync`
+    /// is forwarded like a write but produces no transaction.
     pub fn route(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Route {
         let forward = |upgrade_ms, refused| Route::Forward { upgrade_ms, refused };
         match request.op {

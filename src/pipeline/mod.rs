@@ -216,7 +216,8 @@ pub enum Reopened {
     Refused,
 }
 
-/// How many quota violations are kept until the caller [takes](Pipeline::take_exceeded) them. Further ones are dropped.
+/// The maximum number of quota violations that are kept until the caller [takes](Pipeline::take_exceeded) them for
+/// logging. Further violations are dropped.
 pub const EXCEEDED_MAX: usize = 64;
 
 /// Maximum bytes that a record adds to its transaction, for the header and digest.
@@ -242,7 +243,8 @@ pub struct Pipeline {
     local: Sessions,
     /// Sessions of local clients whose createSession is pending on this server. Bounded by the number of clients.
     awaited: BTreeMap<SessionId, Awaited>,
-    /// The leader's view of the ensemble while it validates a `reconfig`. The result goes to `reconfigured`.
+    /// The ensemble's members and synced servers, which the leader supplies for validating the next `reconfig`. If that
+    /// request is valid, its new configuration is stored in `reconfigured`.
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
@@ -355,7 +357,7 @@ impl Pipeline {
                 return self.close_local(request, sink.reply);
             }
         } else if !self.sessions.is_live(request.session) {
-            // The session has ended. Apache sends no reply here: its client only sees the connection close.
+            // The session has ended, so reply with an error. Apache would close the connection without a reply.
             return self.refuse(request.xid, ErrorCode::SESSION_EXPIRED, sink);
         }
         match request.op {
@@ -525,8 +527,8 @@ impl Pipeline {
         };
         let mut subs: Vec<SubTxn<'_>> = done.into_iter().map(|(op, txn)| SubTxn { op, txn }).collect();
         if let Some(err) = failed {
-            // Like Apache, log the operations before the failed one unchanged, and an error for each remaining one. A
-            // server that applies this record sees the errors and changes nothing.
+            // Like Apache, log the operations that passed validation, then an error for the failed one and each later
+            // one. A server that applies this record sees the errors and changes nothing.
             let error = |err| SubTxn { op: OpCode::ERROR, txn: Txn::Error { err } };
             subs.push(error(err));
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
@@ -577,7 +579,7 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // Like Apache, skip the owner check: an expiry has no connection, and a close is the session's last request.
+        // As in Apache, any connection may close a session: no request follows a close, and expiry has no connection.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
         // If the record has no list of ephemerals (`None`), each server looks them up in its own tree.
@@ -723,7 +725,7 @@ enum NotPrepared {
 impl From<DecodeError> for NotPrepared {
     fn from(error: DecodeError) -> Self {
         match error {
-            // An ACL with a null id produces an error transaction, because Apache assigns a zxid before it fails.
+            // Apache has already assigned a zxid when it fails on a null ACL id, so log an error transaction.
             DecodeError::NullId => Self::Refused(ErrorCode::MARSHALLING_ERROR),
             _ => Self::Undecodable,
         }

@@ -1,9 +1,9 @@
 //! Session passwords and the key they are derived from (see `session::password`).
 //!
 //! A standalone server activates a key with its first new session, and the createSession transaction carries the key.
-//! In an ensemble, followers also choose session ids, and they need the key before they do. So the leader activates the
-//! key in advance, in a separate transaction. Apache's servers treat that transaction as an error transaction, which
-//! has no effect.
+//! In an ensemble, followers also choose session ids. An id encodes the key's generation, so a follower needs the key
+//! before it chooses one. The leader therefore activates the key in advance, in a separate transaction. Apache's
+//! servers treat that transaction as an error transaction, which has no effect.
 
 use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
@@ -22,9 +22,9 @@ pub(super) struct KeyOptions {
     secret: Option<Secret>,
     /// This server follows a leader that cannot use a key.
     is_suspended: bool,
-    /// This server must withdraw the key as leader, because it earlier followed a leader that could not use keys.
-    /// During that time it gave clients Apache-style passwords, even for sessions that should have had passwords
-    /// derived from the current key. No transaction records that this happened.
+    /// Set if this server must withdraw the current key when it leads. It earlier followed a leader that could not use
+    /// keys. During that time it gave clients Apache-style passwords, even for sessions whose passwords should have
+    /// been derived from the key. No transaction records this, so the server must remember it here.
     has_to_withdraw: bool,
 }
 
@@ -34,9 +34,9 @@ impl Pipeline {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader can use a session key. A leader that cannot may be an Apache server. In
-    /// that case this server suspends the key and computes passwords as Apache does, so that its clients can reconnect
-    /// to Apache servers.
+    /// On a learner: records whether the leader can use a session key. If the leader cannot, it may be an Apache
+    /// server. This server then suspends the key and computes passwords as Apache does, so that its clients can
+    /// reconnect to Apache servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
@@ -85,8 +85,9 @@ impl Pipeline {
         is_used && generation_of(session).is_some() && !self.is_local(session)
     }
 
-    /// On a learner: whether the leader must check a password that passed the local check. This server may not yet know
-    /// the key that protects the session.
+    /// On a learner: whether the leader must also check a password that this server has accepted. This server may not
+    /// have received the session's key yet. Without the key it accepts the Apache-style password, which any client can
+    /// compute.
     pub(super) fn has_to_ask_for(&self, session: SessionId) -> bool {
         let key = self.tree.view().session_key();
         let is_known =
@@ -102,8 +103,8 @@ impl Pipeline {
         }
     }
 
-    /// The key for new sessions if none is in use. It reuses the previous secret, because clients may have passwords
-    /// derived from that secret.
+    /// Builds the key to activate when no key is in use. If there was an earlier key, the new one has the same secret,
+    /// because clients may still hold passwords derived from that secret.
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;

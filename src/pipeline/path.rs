@@ -1,4 +1,5 @@
-//! The parent lookups that precede [path validation](crate::wire::path).
+//! Finds the parent path for a create or delete. As in Apache, this step comes before full [path
+//! validation](crate::wire::path).
 
 /// The znode that holds the configuration.
 pub const CONFIG_PATH: &str = "/zookeeper/config";

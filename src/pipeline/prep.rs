@@ -90,8 +90,8 @@ pub(super) struct Prep<'p> {
     options: &'p Options,
     identities: &'p [Id<'static>],
     session: SessionId,
-    /// The result of `checkSession`. It is computed once, but its error is returned only at the points where Apache
-    /// checks the session.
+    /// The results of the session checks. They are computed once per request. An error is returned only at the step of
+    /// the validation where Apache checks the session, so that clients see the same error codes.
     session_state: SessionState,
     verdicts: Verdicts,
     /// The byte budget for the remaining ACLs of the request.
@@ -253,8 +253,8 @@ impl<'p> Prep<'p> {
 
     /// The internal `deleteContainer`.
     ///
-    /// A candidate may have been replaced by a regular znode since it was selected. Unlike Apache, this function does
-    /// not delete such a znode.
+    /// The container or TTL znode may have been replaced by a regular znode since it was selected for deletion. Unlike
+    /// Apache, this function does not delete the regular znode.
     pub(super) fn delete_container<'a>(&self, path: &'a str) -> Result<Txn<'a>, ErrorCode> {
         let parent_path = path::parent_for_delete(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         let znode = self.look(path).ok_or(ErrorCode::NO_NODE)?;

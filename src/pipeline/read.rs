@@ -2,8 +2,9 @@
 //! `DataTree.setWatches`).
 //!
 //! [`answer`] appends one complete reply frame and sets the requested watches. The read and the watch use the same
-//! version, and the caller fires the changes of newer versions only afterwards. So a client cannot miss a change
-//! between its read and its watch. getData, exists and getChildren allocate only to grow `out`.
+//! version of the tree. The caller triggers watches for the changes of newer versions only after this call. So a client
+//! cannot miss a change between its read and its watch. getData, exists and getChildren allocate memory only when the
+//! output buffer must grow.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -60,8 +61,8 @@ pub const fn is_read(op: OpCode) -> bool {
 }
 
 /// Whether the operation can take as long as thousands of other reads, even if its reply is short. The cost of such an
-/// operation grows with the size of the tree or of the request. A caller that answers requests in a loop must check
-/// after it whether the loop has run too long.
+/// operation grows with the size of the tree or of the request. A caller that answers requests in a loop must check the
+/// elapsed time after each such operation.
 pub const fn is_long(op: OpCode) -> bool {
     matches!(
         op,

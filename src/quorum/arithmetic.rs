@@ -131,7 +131,7 @@ mod tests {
     fn an_observer_in_a_group_weighs_and_never_acknowledges() {
         let (quorums, mut voters) = hierarchy(&[&[1, 2, 3]], &[(3, 2)]);
         voters.remove(&ServerId(3));
-        // The group's weight is 4, so a quorum needs more than 2. The voters have only 2.
+        // The observer has 2 of the group's weight of 4. The two voters have the other 2, which is not more than half.
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 3])));
     }
 

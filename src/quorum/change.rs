@@ -161,7 +161,7 @@ mod tests {
         let one_more = "server.1=a:1:2:participant;0.0.0.0:3\nserver.3=c:1:2:participant;0.0.0.0:3\n\
                         server.4=d:1:2:observer;0.0.0.0:9\nversion=100000005";
         assert_eq!(some("server.4=d:1:2:observer;9", "2").unwrap(), one_more);
-        // An existing member that joins is updated, even if it also leaves. Unknown ids are ignored.
+        // A member in both `joining` and `leaving` is updated and stays. Unknown ids in `leaving` are ignored.
         let changed = some(" server.2 = b:1:2:observer;3 ,, ", "2,77,").unwrap();
         assert!(changed.contains("server.2=b:1:2:observer;0.0.0.0:3\n"), "{changed}");
         // An empty change still creates a new version.

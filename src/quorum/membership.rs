@@ -87,10 +87,10 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a reconfiguration created this version. A nonzero version can also have another origin: the first leader
-    /// sets the version of a hand-written configuration to the first zxid of its epoch (ZOOKEEPER-1783). That is not a
-    /// reconfiguration, because no member changes. Older Apache leaders set this version even if `reconfigEnabled` is
-    /// false.
+    /// Whether a reconfiguration created this version. Not every nonzero version comes from one. The first leader
+    /// replaces the version 0 of a hand-written configuration with the first zxid of its epoch (ZOOKEEPER-1783). That
+    /// is not a reconfiguration, because no member changes. Older Apache leaders set this version even if
+    /// `reconfigEnabled` is false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }

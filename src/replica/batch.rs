@@ -73,7 +73,7 @@ pub enum ReplyKind {
     },
     /// The handshake failed: no such session, or a wrong password.
     Refused,
-    /// Close the connection after its earlier responses: the session has ended, the client is ahead of the server, or
-    /// the log has no space for a new session.
+    /// Close the connection after its earlier responses are sent. This happens if the session has ended, if the client
+    /// has seen a later zxid than this server, or if the log has no space for a new session.
     Close,
 }

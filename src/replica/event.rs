@@ -144,8 +144,8 @@ pub enum Action {
         version: Version,
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
-        /// The configuration to send as the data of [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). Set only if the
-        /// snapshot includes a reconfiguration that is not active yet.
+        /// The configuration to send as the data of [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). It is set only if
+        /// the snapshot includes the transaction of a reconfiguration, and the new configuration is not active yet.
         configuration: Option<Arc<Membership>>,
     },
     /// Send a learner the log records in the range (`after`, `through`], in order with everything else on this link.

@@ -1,14 +1,14 @@
 //! Refuses writes that add data while memory is low, as on a full disk. Otherwise an allocation would eventually fail,
 //! or the kernel would kill the process. Deletes, session closes and reads continue.
 //!
-//! The caller measures memory on each tick, and after every [`LOOK_AFTER_BYTES`] of log, because clients can write a
-//! lot between ticks.
+//! The caller measures memory on each tick. Because clients can write a lot between ticks, it also measures whenever
+//! another [`LOOK_AFTER_BYTES`] have been logged.
 //!
 //! The process does not shrink when znodes are deleted, but the tree reuses their memory. So the data deleted since the
 //! tree's peak size counts as free memory.
 //!
-//! A learner cannot reject committed writes. It leaves the ensemble for a while when the reserve is almost used up
-//! ([`LEAVE_PART`]). The others continue without it.
+//! A learner cannot reject committed writes. Instead, it leaves the ensemble for a while when its free memory is almost
+//! used up ([`LEAVE_PART`]). The other members continue without it.
 
 use super::core::Core;
 

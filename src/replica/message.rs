@@ -1,4 +1,5 @@
-//! Messages between the shards and the replica. They are batched, so that one wake-up delivers all messages of a turn.
+//! Messages between the shards and the replica. They are batched, so that all messages from one event loop turn cost
+//! the receiver only one wake-up.
 
 use std::any::Any;
 use std::fmt;
@@ -103,8 +104,8 @@ pub struct Write {
     pub identities: Arc<[Id<'static>]>,
     /// Its body within [`ShardBatch::bodies`].
     pub body: Range<usize>,
-    /// Whether the session has reads queued between its previous write and this one. They must see the state between
-    /// the two, which needs its own version.
+    /// Whether the session has reads queued between its previous write and this one. Those reads must see the state
+    /// between the two writes, so that state needs its own tree version.
     pub after_read: bool,
     /// When the shard handed it over.
     pub handed: Instant,
@@ -239,7 +240,7 @@ pub struct ReplicaReport {
     pub queues: QueueReport,
     /// Requests that a hard quota rejected in the same period.
     pub quota_errors: Namespaces<u64>,
-    /// Sessions with an owner that have ended since the server started.
+    /// Sessions that have ended since the server started. Only sessions that were owned by a connection are counted.
     pub ended_count: u64,
     /// Reconfigurations that this server committed in its last term as leader.
     pub reconfigurations: u64,
@@ -288,8 +289,8 @@ pub struct QueueReport {
     pub snapshots: Distribution,
 }
 
-/// Running totals. The replica has no clock, so the caller compares these totals to find out what a turn spent its time
-/// on.
+/// Running totals of the replica's work. The replica has no clock and cannot time itself. So the caller compares the
+/// totals before and after an event loop turn, to find out what took the time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorkDone {
     /// [`ReplicaReport::txn_count`].

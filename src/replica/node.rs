@@ -129,7 +129,7 @@ impl Replica {
     fn handle_told(&mut self, ask: Ask, part: Part) {
         if let Some(parts) = self.queries.add_part(ask, part, self.core.shards()) {
             let gathered = Gathered { replica: self.report(ask.question), parts };
-            // Reset only now: queries complete in the order the shards saw them, so none sees a partial reset.
+            // Reset only after all shards have answered. Queries complete in order, so none sees a partial reset.
             if ask.question == Question::ResetStats {
                 queries::reset(&mut self.core);
             }
@@ -158,7 +158,7 @@ impl Replica {
         self.core.poll_action()
     }
 
-    /// The deadline for the next tick, in addition to the periodic ones.
+    /// When the replica needs an extra tick event, in addition to the periodic ones. `None` if it needs none.
     pub fn next_timer(&self) -> Option<Instant> {
         match &self.mode {
             Mode::Standalone(standalone) => standalone.timer(),
@@ -190,7 +190,7 @@ impl Replica {
         self.memory.is_due(&self.core)
     }
 
-    /// The process uses `used` bytes of memory, and may use `most`.
+    /// Reports a memory measurement: the process uses `used` bytes, and may use at most `most`.
     pub fn measured_memory(&mut self, now: Now, used: u64, most: u64) {
         self.core.set_now(now);
         let is_exhausted = self.memory.update(&mut self.core, used, most);
@@ -232,7 +232,8 @@ impl Replica {
         self.member().into_iter().flat_map(Member::learners)
     }
 
-    /// How much this server depends on a learner, while it leads.
+    /// How much this leader depends on the learner on `link`: whether it is a voter, an observer or not in the
+    /// configuration.
     pub fn learner_rank(&self, link: LinkId) -> LearnerRank {
         self.member().map_or(LearnerRank::Stranger, |member| member.learner_rank(link))
     }

@@ -10,9 +10,9 @@
 //! option to disable the barrier. So a seccomp filter makes the membarrier command that glommio uses return success
 //! without doing anything. All other system calls are unaffected.
 //!
-//! The effect of the seccomp filter on write latency was measured on a virtual machine on a busy host (medians of six
-//! alternating runs). With one write at a time, the filter lowers the mean from 1072 to 730 us and p90 from 2455 to
-//! 1042 us. With four writes at a time, it lowers p90 from 3495 to 1735 us.
+//! The filter's effect on write latency was measured on a virtual machine on a busy host. Each figure is the median of
+//! six runs, which alternated with and without the filter. With one write at a time, the filter lowers the mean from
+//! 1072 to 730 us and p90 from 2455 to 1042 us. With four writes at a time, it lowers p90 from 3495 to 1735 us.
 
 use std::io;
 
@@ -37,7 +37,8 @@ const COMMAND_AT: u32 = 16;
 /// Disables the barrier for this thread and the threads that it starts.
 ///
 /// # Errors
-/// If a container or an old kernel forbids filters. The barrier then stays active, which is only slower.
+/// If a container or an old kernel forbids seccomp filters. The barrier then stays active, which costs time but is
+/// otherwise harmless.
 pub(super) fn spare_others() -> io::Result<()> {
     // With an errno of 0, the filter makes the skipped call report success.
     answer_for_kernel(libc::SYS_membarrier, Some(PRIVATE_EXPEDITED), 0)

@@ -6,14 +6,15 @@
 //! polls. The owner arms the bell, checks the bits again, and only then sleeps:
 //!
 //! ```text
-//!   owner                         anyone
+//!   owner                         signaling thread
 //!   armed = true                  bits |= slot
 //!   bits != 0 ? do not sleep      armed ? { armed = false; write to the descriptor }
-//!   sleep until the descriptor
+//!   sleep until the descriptor is readable
 //! ```
 //!
-//! Both sides write first and read second, with sequential consistency, so at least one sees the other's write. No
-//! wake-up is lost, and a burst of signals costs only one system call. A spurious wake-up is harmless.
+//! The owner sets `armed` and then reads the bits. A signaling thread sets a bit and then reads `armed`. All four
+//! accesses are sequentially consistent, so at least one thread sees the other's write, and no wake-up is lost. The
+//! first signal clears `armed`, so a burst of signals costs only one system call. A spurious wake-up is harmless.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -116,8 +117,8 @@ impl Bell {
         unsafe { libc::read(self.event_fd(), count.as_mut_ptr().cast(), count.len()) };
     }
 
-    /// Writes to the wake-up descriptor. Errors are ignored: either the buffer is full, so the descriptor is already
-    /// readable, or the owner has exited.
+    /// Writes to the wake-up descriptor. Errors are ignored, because neither possible cause needs a wake-up. If the
+    /// buffer is full, the descriptor is already readable. Otherwise the owner has exited.
     fn press(&self) {
         match &self.button {
             Button::Socket(socket) => {

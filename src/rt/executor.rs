@@ -48,19 +48,20 @@ use crate::rt::selftest::{UringError, check_io_uring};
 /// Options of an executor. The defaults suit all uses.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long to poll the rings before sleeping. Spinning takes a whole core, so use it only when pinned to a free
-    /// one.
+    /// How long the executor polls its rings before it sleeps. This spinning occupies a whole core, so enable it only
+    /// if the executor is pinned to a core that nothing else uses.
     pub spin: Duration,
-    /// How long tasks may run without a pause (one *turn* of the executor) before glommio preempts their queue. The
-    /// module documentation explains why it is long.
+    /// The longest *turn* of the executor. A turn is a period in which tasks run without a pause. After this time,
+    /// glommio preempts their task queue. The module documentation explains why the default is long.
     pub preempt: Duration,
     /// The period of a timer that wakes the executor regularly. If glommio loses a wake-up, the task is delayed by at
     /// most this long.
     pub tick: Duration,
-    /// Entries per ring. Must exceed the number of operations that complete in one turn, or glommio ends turns early.
+    /// The number of entries in each ring. It must exceed the number of I/O operations that complete while tasks are
+    /// running. Otherwise glommio preempts the tasks early.
     pub ring_depth: usize,
-    /// The I/O buffer size in bytes. glommio locks three times this amount. Sockets do not use these buffers, so the
-    /// default is the minimum.
+    /// The size of glommio's I/O buffers in bytes. glommio uses three times this amount of locked memory. Sockets do
+    /// not use these buffers, so the default is the minimum.
     pub io_memory: usize,
     /// The scheduler time slice ([`limits::take_short_turns`]). On a contended core, a thread with a shorter slice runs
     /// sooner after a wake-up.
@@ -116,7 +117,7 @@ struct PanicGuard {
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
-        // Connections close after the alarm, so the cause is known by the time a peer sees the close.
+        // Raise the alarm before closing the connections, so that the panic is known when a peer sees the close.
         drop(self.alarm.take());
         if thread::panicking() {
             open_sockets::shut_down_all();
@@ -372,7 +373,7 @@ fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
         (error, Some(core)) if is_einval(&error) => {
             StartError::Core { name: name.to_owned(), core, message: error.to_string() }
         }
-        // ENOMEM may mean too little locked memory: some kernels count the rings of all of this user's processes.
+        // ENOMEM may mean too little locked memory. Some kernels charge all rings of the same user to that limit.
         (glommio::GlommioError::IoError(source), _)
             if matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE)) =>
         {
@@ -417,9 +418,9 @@ pub async fn sleep(duration: Duration) {
     glommio::timer::sleep(duration).await;
 }
 
-/// Lets all other ready tasks run and lets glommio poll the rings. glommio polls only when all tasks are waiting, so
-/// the calling task must really wait. It waits for a wake-up that the executor sends to itself through the ring, which
-/// takes a few microseconds.
+/// Lets all other ready tasks run, and lets glommio poll the rings. glommio polls only when no task is ready, so the
+/// calling task must not stay ready. It therefore signals the executor's own bell and waits until that wake-up arrives
+/// through the ring. This takes a few microseconds.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -434,9 +435,9 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Tracks how long a task has run since the rings were last polled, so that the task can yield in time. This is needed
-/// because two futures in one task can wake each other forever. The executor would then never become idle, and so never
-/// poll.
+/// Tracks how long a task has run since glommio last polled the rings, so that the task can yield in time. Two futures
+/// in one task can wake each other forever. Without an explicit yield, the executor would then never become idle, and
+/// so would never poll its rings.
 #[derive(Debug, Default)]
 pub struct Shift {
     worked: Duration,
@@ -503,8 +504,9 @@ const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
 thread_local! {
-    /// `ManuallyDrop` keeps this state from being dropped after a panic. In that case glommio's reactor is destroyed
-    /// before the thread locals. Dropping glommio's handles without a reactor would abort the process.
+    /// `ManuallyDrop` keeps this state from being dropped after a panic. After a panic, glommio's reactor is destroyed
+    /// before the thread locals. This state holds glommio handles, and dropping those without a reactor would abort the
+    /// process.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
 }
 

@@ -15,10 +15,11 @@ pub struct NewFile {
 }
 
 impl NewFile {
-    /// Creates the file under the temporary name `path`, and its folder. Replaces a file that a crash has left there.
+    /// Creates the file under the temporary name `path`. Also creates its folder if that is missing. Replaces any file
+    /// that a crash has left at `path`.
     pub fn create(path: PathBuf) -> io::Result<Self> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        // An existing file may belong to another user, or be a symbolic link.
+        // Do not reuse an existing file: it may belong to another user, or be a symbolic link.
         let _ = fs::remove_file(&path);
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         Ok(Self { path, file })

@@ -68,8 +68,9 @@ pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 
 /// State that both sides share in addition to the queue.
 struct Shared {
-    /// The receiver is about to wait, so the next sender must wake it. The receiver sets this before its last check of
-    /// the queue. The queue's lock ensures that either the receiver sees the new message or the sender sees this flag.
+    /// Set if the receiver is about to wait, which means that the next sender must wake it. The receiver sets this flag
+    /// before it checks the queue for the last time. If a message is sent at the same moment, the queue's lock ensures
+    /// that either the receiver sees the message or the sender sees this flag.
     waiting: AtomicBool,
     owner: OnceLock<Owner>,
     senders: AtomicUsize,
@@ -383,8 +384,8 @@ impl<T: Send> Receiver<T> {
                 return Err(Closed);
             }
             if is_over {
-                // If the inbox closed before `waiting` was set, no wake-up was sent. Send one now, or a receiver that
-                // goes to sleep in its ring would never notice the close.
+                // Wake the receiver, so that its next call returns `Closed`. If the inbox was closed before `waiting`
+                // was set, no wake-up was sent, and the receiver could sleep in its ring forever.
                 self.shared.wake_receiver();
             }
             break;
@@ -422,8 +423,8 @@ impl<T> Drop for Receiver<T> {
         // Drop the queue first, so that senders woken here find it disconnected.
         drop(self.queue.take());
         self.shared.wake_senders();
-        // Free the slot only on the owning executor. On any other thread, that executor is stopping or abandoned, and
-        // its slots are dropped with it.
+        // Free the bell slot only if this thread runs the executor that owns it. If the receiver is dropped elsewhere,
+        // that executor is stopping or abandoned, so its slots are no longer needed.
         if let (Some(Owner::Slot { bell, slot }), Some(local), Some(_)) =
             (self.shared.owner.get(), Local::try_current(), self.slot)
             && Arc::ptr_eq(bell, local.bell())
@@ -453,7 +454,8 @@ mod tests {
     use super::*;
     use crate::rt::executor::{Options, spawn, spawn_local, yield_now};
 
-    /// A sender that finds the inbox full wakes the receiver for messages that were sent without a wake-up.
+    /// `send_without_waking` can fill the inbox while the receiver sleeps. A sender that then finds the inbox full must
+    /// wake the receiver.
     #[test]
     fn a_full_inbox_of_unannounced_messages_is_taken() {
         let (sender, mut receiver) = channel(2);

@@ -12,8 +12,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The maximum number of levels that are searched. It applies to stacked devices (device mapper, software RAID), and to
-/// the path from a disk up to its controller.
+/// The maximum depth of two searches in sysfs. One goes down through stacked devices (device mapper, software RAID) to
+/// the disk. The other goes up from the disk to its controller.
 const DEPTH_MAX: usize = 4;
 
 /// The core that handles the interrupts of `folder`'s disk, if there is exactly one. The folder need not exist yet.
@@ -69,8 +69,8 @@ fn entries(folder: &Path) -> Option<Vec<PathBuf>> {
     fs::read_dir(folder).ok()?.map(|entry| entry.map(|entry| entry.path()).ok()).collect()
 }
 
-/// The interrupt among `which` that has fired most often, or `None` if none has fired. That one signals I/O
-/// completions; a controller's other interrupts only signal configuration changes.
+/// Returns the interrupt in `which` that has fired most often, or `None` if none has fired. The busiest interrupt of a
+/// controller is the one that signals I/O completions. The others signal only configuration changes.
 fn busiest(interrupts: &str, which: &[u32]) -> Option<u32> {
     let counted = interrupts.lines().filter_map(|line| {
         let (number, counts) = line.split_once(':')?;

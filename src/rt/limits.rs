@@ -91,9 +91,9 @@ pub fn spawn_thread<T: Send + 'static>(
     })
 }
 
-/// Undoes the scheduling settings that a new thread inherits from its parent. Resets the time slice, and copies the CPU
-/// affinity of the main thread, which this program never pins. On failure the thread keeps its parent's cores, which is
-/// only slower.
+/// Undoes the scheduling settings that a new thread inherits from its parent. It resets the time slice. It also copies
+/// the CPU affinity of the main thread, which is never pinned and so may use all cores. If that fails, the thread keeps
+/// its parent's cores, which only costs performance.
 fn forget_inherited() {
     set_turn(0);
     // SAFETY: an all-zero cpu_set_t is valid, and the calls read and write at most its size.
@@ -125,8 +125,8 @@ pub fn take_short_turns(turn: Duration) {
 /// Sets the time slice in nanoseconds; 0 restores the kernel's default.
 fn set_turn(nanos: u64) {
     let size = size_of::<libc::sched_attr>() as u32;
-    // SAFETY: an all-zero sched_attr is valid. The calls read and write at most its size, and affect only this thread
-    // (0). Policy and niceness are written back unchanged.
+    // SAFETY: an all-zero sched_attr is valid, and the calls access at most its size. Thread id 0 means that they
+    // affect only this thread. The policy and the niceness are written back unchanged.
     unsafe {
         let mut attributes: libc::sched_attr = std::mem::zeroed();
         if libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) != 0

@@ -120,9 +120,9 @@ impl Listener {
         Self::try_bind(addr, backlog, false).map_err(|source| BindError::new(addr, source))
     }
 
-    /// Opens a second listener at `addr` on this listener's port, while this one stays open. This allows switching
-    /// between a wildcard address and a specific one. Closing this listener first would leave no open port if the new
-    /// bind failed.
+    /// Opens a second listener at `addr`, on the same port as this listener, which stays open. The server uses this to
+    /// switch between a wildcard address and a specific one. If it closed the old listener first and the new bind
+    /// failed, it would have no open port.
     pub fn bind_beside(&self, addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
         // Both sockets need SO_REUSEPORT for the bind. Clear it afterwards, so that no second server can bind the port.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
@@ -181,7 +181,8 @@ impl Listener {
     }
 }
 
-/// Frees the port at once. Otherwise a pending poll in the ring would keep the socket and its port open.
+/// Shuts the socket down, which frees the port at once. Closing alone is not enough, because a pending poll in the ring
+/// would keep the socket and its port open.
 impl Drop for Listener {
     fn drop(&mut self) {
         // Pending connections are reset, as with a normal close.

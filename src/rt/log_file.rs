@@ -73,8 +73,9 @@ impl LogFile {
         Ok(metadata.len())
     }
 
-    /// Renames the file to the first backup (`.1`). To make space, `.1` becomes `.2`, and so on, but only up to the
-    /// first unused number. So if a failed rotation is retried, the retry does not delete another backup.
+    /// Renames the file to the first backup (`.1`). Before that, `.1` becomes `.2`, `.2` becomes `.3`, and so on. This
+    /// shifting stops at the first unused number. A rotation that fails halfway leaves such an unused number, so the
+    /// retry does not delete a second backup.
     fn rotate(&self, backups: u32) -> io::Result<()> {
         let backup = |number: u32| self.path.with_added_extension(number.to_string());
         let last = (1..backups).find(|number| !backup(*number).exists()).unwrap_or(backups);

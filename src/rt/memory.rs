@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 
 use super::limits::{self, Limit};
 
-/// Larger values mean unlimited, which cgroup v1 reports as a very large number.
+/// A limit above this value counts as unlimited. cgroup v1 reports "no limit" as a very large number.
 const NO_LIMIT: u64 = 1 << 60;
 
-/// In cgroup v1, this file has the lowest limit of a group and its ancestors, including those hidden from a container.
+/// The cgroup v1 file that reports the lowest limit among a group and its ancestors. It also covers ancestors that are
+/// not visible inside a container.
 const SUMMARY: &str = "memory.stat";
 
 /// The usage and limit of one kind of memory.
@@ -50,7 +51,7 @@ impl Memory {
         let machine = kib_field(&read("/proc/meminfo")?, "MemTotal:")?;
         let groups = read("/proc/self/cgroup").zip(read("/proc/self/mountinfo"));
         let files = groups.map_or_else(Vec::new, |(groups, mounts)| limit_files(&groups, &mounts));
-        // Read the `SUMMARY` files only once, here, because the kernel computes statistics on each read.
+        // Read the `SUMMARY` files only this once. Each read is costly, because the kernel computes statistics for it.
         let (summaries, groups): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.ends_with(SUMMARY));
         let machine = summaries.iter().filter_map(|file| read_limit(file)).fold(machine, u64::min);
         let soft = |limit: std::io::Result<Limit>| limit.map_or(u64::MAX, |limit| limit.soft);
@@ -58,7 +59,7 @@ impl Memory {
         Some(Self { machine, groups, address_space, data })
     }
 
-    /// The kind of memory with the fewest bytes left. Reads a few small files.
+    /// The usage of the kind of memory that has the fewest bytes left under its limit. Reads a few small files.
     pub fn usage(&self) -> Option<Usage> {
         let [all, resident, shared, _, _, data] = sizes()?;
         let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);
@@ -109,7 +110,8 @@ fn read_limit(file: &Path) -> Option<u64> {
     value.parse().ok()
 }
 
-/// Files that may hold limits for a process with this `/proc/self/cgroup` and `/proc/self/mountinfo`.
+/// Lists the cgroup files that may hold memory limits for a process. `groups` is the content of its
+/// `/proc/self/cgroup`, and `mounts` is the content of its `/proc/self/mountinfo`.
 fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {
@@ -120,7 +122,7 @@ fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
             continue;
         }
         let Some((root, mounted)) = mounts.lines().find_map(|line| group_mount(line, is_v2)) else { continue };
-        // In a container, the mount's root may be the group itself. If `path` is not below that root, use the root.
+        // A container may mount only its own group. If `path` is not below the mount's root, use the mount point.
         let below = Path::new(path).strip_prefix(&root).unwrap_or_else(|_| Path::new(""));
         let own = mounted.join(below);
         if is_v2 {

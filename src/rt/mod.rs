@@ -7,20 +7,20 @@
 //! |---|---|
 //! | [`executor`] | one glommio executor on a named thread; tasks, sleep, yield |
 //! | `barrier` | disables glommio's memory barrier, which interrupts all other cores at each sleep |
-//! | `bell` | how another thread wakes an executor, without glommio's own foreign wakers |
+//! | `bell` | lets another thread wake an executor without glommio's cross-thread wakers |
 //! | [`inbox`] | a bounded queue between threads, with one wake-up per batch |
-//! | [`listener`], [`socket`] | TCP: sockets that cost nothing while idle |
+//! | [`listener`], [`socket`] | TCP listeners and connections; an idle connection holds no buffer |
 //! | `open_sockets` | the sockets to shut down if an executor panics |
 //! | [`resolver`] | host name resolution on helper threads |
 //! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
-//! | [`read_only`] | the same folder for other threads and processes, which only read |
+//! | [`read_only`] | read-only access to the data folder, for other threads and processes |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`files`] | whole files beside the data folder: backups and uploads |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
 //! | [`faulty`] | disk fault injection |
 //! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
-//! | [`interrupts`] | the core that a disk interrupts |
+//! | [`interrupts`] | finds the core that handles a disk's interrupts |
 //! | [`poller`] | epoll over plain sockets, for the load generator |
 //! | [`clock`], [`signal`] | the time; termination signals |
 

@@ -45,8 +45,9 @@ pub fn give_back_memory() {
     }
 }
 
-/// Keeps the allocator's arenas within a quarter of `address_space` (`ulimit -v`). glibc reserves 64 MiB for each thread
-/// that allocates, so a few helper threads could otherwise use up a small limit.
+/// Limits the number of glibc's malloc arenas, so that they use at most a quarter of `address_space` (`ulimit -v`).
+/// glibc reserves an arena of 64 MiB for each thread that allocates. Without this limit, a few helper threads could use
+/// up a small address space.
 pub fn limit_arenas(address_space: u64) {
     #[cfg(target_env = "gnu")]
     if let Ok(arenas) = i32::try_from(address_space / 4 / (64 << 20)) {
@@ -72,7 +73,7 @@ pub fn folder_bytes(folder: &Path) -> u64 {
 
 /// The number of files that this process has open.
 pub fn open_files() -> Option<u64> {
-    // Since Linux 6.2, the folder's size is the number of its entries. Listing thousands takes milliseconds.
+    // Since Linux 6.2, this folder's size is its number of entries. Prefer it, as a listing can take milliseconds.
     let counted = fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|files| *files > 0);
     counted.or_else(|| Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64))
 }

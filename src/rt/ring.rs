@@ -3,31 +3,32 @@
 //! One thread owns the ring and sleeps in [`Disk::wait`]. It wakes when an operation completes or a message arrives in
 //! its inbox. For messages, the ring polls an eventfd (the [`Doorbell`]).
 //!
-//! **Durable writes** ([`Durability`]) depend on the device. Most NVMe devices can write through their cache, because
-//! they support FUA (force unit access) or have no volatile cache. There the write uses RWF_DSYNC, which takes one
-//! command and one completion. On other devices, the kernel completes an RWF_DSYNC write in a per-core worker thread,
-//! which is delayed on a busy core. So on those devices the log thread calls fdatasync itself after the write.
+//! **Durable writes** ([`Durability`]) use one of two methods, depending on the device. Most NVMe devices can write
+//! through their cache, because they support FUA (force unit access) or have no volatile cache. On those devices the
+//! write uses RWF_DSYNC, which needs only one command and one completion. On all other devices, the log thread calls
+//! fdatasync itself after the write. RWF_DSYNC would be slower there: the kernel finishes such a write in a per-core
+//! worker thread, which has to wait if its core is busy.
 //!
 //! The table shows the median time in µs to overwrite 4 KiB, one write at a time (2 cores, virtio-blk with a volatile
 //! cache and no FUA, ext4). The "idle" column measures 800 writes per method, with real-time priority. The "busy"
 //! column measures 600 writes per method, with the methods interleaved, while two CPU-bound threads and unrelated
 //! builds were running.
 //!
-//! | | idle | busy |
+//! | method | idle | busy |
 //! |---|---|---|
-//! | ring: write with RWF_DSYNC | 96 - 116 | 1700 - 1850 |
+//! | write through the ring, with RWF_DSYNC | 96 - 116 | 1700 - 1850 |
 //! | the same with a registered buffer and file | 85 - 94 | |
-//! | ring: write; then fdatasync by the thread | 112 - 114 | 137 |
-//! | ring: write; then ring: fdatasync | 187 - 207 | 186 |
-//! | ring: write linked to fdatasync | 216 - 221 | 327 |
-//! | pwrite, fdatasync, no ring | 91 - 111 | 125 |
-//! | ring: write alone | 62 | 64 |
+//! | write through the ring, then a blocking fdatasync | 112 - 114 | 137 |
+//! | write through the ring, then fdatasync through the ring | 187 - 207 | 186 |
+//! | write and fdatasync as linked entries of the ring | 216 - 221 | 327 |
+//! | blocking pwrite and fdatasync, without the ring | 91 - 111 | 125 |
+//! | write through the ring, without a sync (not durable) | 62 | 64 |
 //!
-//! Based on these measurements, a short durable write bypasses the ring on devices that cannot write through their
-//! cache. It uses blocking system calls instead. Blocking does no harm: records that arrive meanwhile must wait for the
-//! next write anyway. The completions of background work (a snapshot slice, a new segment) can be collected later. A
-//! system call also has the advantage that it completes on the caller's core. A ring write completes in a worker thread
-//! on the core that handles the interrupt.
+//! Under load, plain system calls were the fastest way to write durably in these measurements. So if the device cannot
+//! write through its cache, a short durable write bypasses the ring and blocks the log thread. Blocking does no harm:
+//! records that arrive meanwhile must wait for the next write anyway. The completions of background work (a snapshot
+//! slice, a new segment) can be collected later. A system call also completes on the caller's core, whereas a ring
+//! write completes in a worker thread on the core that handles the disk's interrupt.
 //!
 //! Writes longer than `CALL_LEN_MAX` always use the ring, so that the log thread can compute the next frame's CRCs
 //! during the write. This overlap pays off only for long writes. Computing the CRCs of 100 KiB takes just 20 us. For 1
@@ -36,15 +37,15 @@
 //! An fsync through the ring runs in a worker thread and costs two thread switches. That is acceptable for a background
 //! sync ([`Operation::Sync`]), but too slow for a commit.
 //!
-//! io_uring's registered buffers and files are not used. Their gain is smaller than the measurement noise, and
-//! `storage` could no longer use its own buffers.
+//! io_uring's registered buffers and files are not used. Their gain is smaller than the measurement noise. With
+//! registered buffers, the `storage` module could also no longer supply its own buffers.
 //!
-//! A durable write is slower (140 to 260 µs) if its blocks were reserved but never written. So `storage` writes each
-//! log segment once in advance.
+//! A durable write is slower (140 to 260 µs) if the file system has reserved its blocks but never written them. To
+//! avoid that delay, `storage` writes each log segment once in full before the log uses it.
 //!
 //! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. The
-//! durability guarantees are the same. Data that a previous server process wrote is still read from the device, because
-//! `drop_cache` first evicts it from the page cache.
+//! durability guarantees are the same. After a restart, the page cache may hold data that never reached the device. So
+//! `drop_cache` evicts a file from the page cache before the server reads it.
 //!
 //! **Two folders.** If snapshots are kept apart from the log ([`Options::snapshot_folder`]), a file's name determines
 //! its folder ([`is_beside_snapshots`]). Each folder is locked and tested separately at startup, and has its own
@@ -169,7 +170,7 @@ impl Ring {
                 action: "creating it",
                 source,
             })?;
-            // Both paths may lead to the same folder.
+            // Lock the snapshot folder only if it is not the log folder under another path.
             if !is_same(folder, other) {
                 folders.push(LockedFolder::open(other, options)?);
             }
@@ -205,9 +206,9 @@ impl Ring {
         Ok(this)
     }
 
-    /// If the log and the snapshots have separate folders, fails if a file is in the wrong folder. Recovery would miss
-    /// that file. If the missed file stores the epochs, the server could accept a second leader for an epoch that it
-    /// has already accepted.
+    /// Fails if a log file is in the snapshot folder, or the reverse. Does nothing if the log and the snapshots share
+    /// one folder. Recovery would not find a misplaced file. If that file stores the epochs, the server would forget
+    /// which epoch it has accepted, and could accept a second leader for the same epoch.
     fn check_names(&self, folder: usize) -> Result<(), OpenError> {
         let [log, snapshots] = &self.folders[..] else { return Ok(()) };
         let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };
@@ -327,7 +328,7 @@ impl Ring {
         match reserve(&file, len) {
             Ok(()) => Ok(self.adopt(folder, name, file)),
             Err(error) => {
-                // The new file holds no data. If removing it fails too, the first error is the more useful one.
+                // Remove the unusable file. Ignore a failure to do so, because the error of `reserve` is more useful.
                 let _ = fs::remove_file(&path);
                 Err(disk_error("reserve", name, len, &error))
             }
@@ -360,7 +361,8 @@ impl Ring {
         Ok(len)
     }
 
-    /// Submits the queued entries. After EAGAIN or EBUSY, the next wait submits them.
+    /// Submits the queued entries and waits for `want` completions. EAGAIN and EBUSY do not count as errors: the
+    /// entries then stay queued, and the next wait submits them.
     fn enter(&mut self, want: usize) -> io::Result<()> {
         match self.ring.submit_and_wait(want) {
             Ok(_) => Ok(()),
@@ -430,8 +432,8 @@ impl Ring {
                 let result = match usize::try_from(result) {
                     Ok(written) if written == block.len() => Ok(()),
                     Ok(written) => {
-                        // A short write usually means a full disk. Write the rest, so that the kernel reports the
-                        // error. If that write succeeds, it still needs a sync, because it does not use RWF_DSYNC.
+                        // A short write usually means a full disk, so write the rest to get the kernel's error. This
+                        // second write does not use RWF_DSYNC. If it succeeds, a durable write therefore needs a sync.
                         sync |= durable;
                         target.write_all_at(&block.bytes()[written..], offset + written as u64)
                     }
@@ -741,7 +743,7 @@ impl Disk for Ring {
         // The next `wait` reports any error.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
-            // Reset the eventfd, or the next pause would end at once. The bell's slots stay set, so `wait` sees them.
+            // Reset the eventfd, or the next pause would end at once. `wait` still finds the signal in the bell.
             self.bell.silence();
         }
         self.bell.disarm();
@@ -800,7 +802,7 @@ fn finish_read(file: &File, offset: u64, buffer: &mut [u8], mut filled: usize) -
             Ok(0) => break,
             Ok(len) => filled += len,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            // Treat this as the end of the file. If a file ends within a block, O_DIRECT rejects the next offset.
+            // The file ends within a block, and O_DIRECT rejects the unaligned read that follows. This is not an error.
             Err(_) if !filled.is_multiple_of(BLOCK_LEN) => break,
             Err(error) => return Err(error),
         }

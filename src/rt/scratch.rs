@@ -8,7 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-/// Space that must stay free on the file system, in addition to the file's own size.
+/// A write fails unless the file system has this many free bytes, plus twice the size of the file.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// Bytes written between two checks of the free space.
@@ -26,7 +26,7 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Creates an empty file on the file system of `folder`. Fails if that does not support O_TMPFILE.
+    /// Creates an empty file on the file system of `folder`. Fails if that file system does not support O_TMPFILE.
     pub fn new(folder: &Path) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);

@@ -1,13 +1,13 @@
-//! A TCP connection within one executor. While it is idle it owns a pending poll in the ring and no buffer.
+//! A TCP connection within one executor. An idle connection holds no buffer, only a pending poll in the ring.
 //!
 //! A read waits for the poll, then receives into a scratch buffer that all connections of the executor share. One read
 //! therefore returns all requests that have arrived. A write tries the system call first and arms a poll only if the
 //! kernel's buffer is full. Reads and writes are independent: a task that waits for requests does not block a task that
 //! writes responses.
 //!
-//! The polling is done by glommio's stream type. It calls recv(2) first, and arms the next poll as soon as a read does
-//! not fill the buffer. So a read costs one system call, plus one ring entry for the poll. That entry adds no system
-//! call, because the executor submits its ring anyway.
+//! glommio's stream type does the polling. It calls recv(2) first, and queues the next poll as soon as a read does not
+//! fill the buffer. So a read costs one system call, plus one ring entry for the poll. The ring entry needs no system
+//! call of its own, because the executor submits all queued entries together anyway.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -62,8 +62,8 @@ impl Stream {
     /// Connects to `peer`, and times out after `limit`.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(peer, limit).await.map_err(io::Error::from)?;
-        // If the port has no listener, Linux may pick it as the local port and connect the socket to itself. The server
-        // that needs the port could then not start.
+        // If `peer` is local and has no listener, Linux may use its port as the source, so the socket reaches itself.
+        // Reject such a connection, because it would keep a server from starting on that port.
         // SAFETY: the stream owns the descriptor and lives as long as the borrow.
         let own = SockRef::from(&unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) }).local_addr()?;
         if own.as_socket() == Some(peer) {

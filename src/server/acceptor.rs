@@ -40,8 +40,8 @@ const BIND_PAUSE: Duration = Duration::from_secs(1);
 /// just starts again.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// This server's client addresses, from its line in the configuration. A field that is `None` leaves that port at its
-/// current address.
+/// This server's client addresses, from its `server.N` line in the ensemble's configuration. If a field is `None`, the
+/// corresponding port keeps its current address.
 #[derive(Clone, Debug)]
 pub(super) struct ClientPlaces {
     /// The plaintext address.

@@ -2,7 +2,7 @@
 //!
 //! A client may send many requests before it reads the first response, and it keeps sending pings while it reads
 //! slowly. At 1 MiB of unsent responses, the shard stops executing the client's requests, but still reads and buffers
-//! up to 8 MiB of them. If the client fills that buffer too, the shard executes requests again until 16 MiB of
+//! up to 8 MiB of requests. If the client fills that buffer too, the shard executes requests again until 16 MiB of
 //! responses are unsent. Further requests stay unread in the socket, but their arrival still counts as a heartbeat.
 
 /// A connection's requests are not executed while this many response bytes are unsent.
@@ -38,8 +38,9 @@ impl BackPressure {
         self.pauses_requests() && self.read_ahead < READ_AHEAD_MAX
     }
 
-    /// Whether the client counts as alive although the shard may have read nothing from it. `has_unread_news` tells
-    /// whether the socket has received data since the last check, which costs a system call.
+    /// Whether a client whose requests are paused counts as alive because new data has reached its socket.
+    /// `has_unread_news` checks for such data. It costs a system call, so it is only called while the requests are
+    /// paused.
     #[inline]
     pub fn has_unread_heartbeat(self, has_unread_news: impl FnOnce() -> bool) -> bool {
         self.pauses_requests() && has_unread_news()

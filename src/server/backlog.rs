@@ -1,9 +1,9 @@
 //! Buffers a stream in an anonymous file when it is produced faster than it is received.
 //!
-//! A snapshot holds a version of the tree, which keeps data in memory even after that data is overwritten. The version
-//! must therefore be released soon, but a learner may need minutes to receive the snapshot. So the unsent part goes to
-//! a file. A fast learner never needs the file. If the file system lacks anonymous files or free space, the stream is
-//! produced at the learner's pace.
+//! A snapshot is serialized from one version of the tree. That version keeps its data in memory even after later writes
+//! have replaced the data, so it must be released soon. But a learner may need minutes to receive the snapshot. So the
+//! snapshot is serialized at full speed, and the unsent part goes to a file. A fast learner never needs the file. If
+//! the file system lacks anonymous files or free space, the stream is produced at the learner's pace.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub(super) enum Ended {
     Failed(io::Error),
 }
 
-/// Unsent data, oldest first: some bytes in memory, then the rest of the file.
+/// The unsent part of a stream. The oldest bytes are in memory (`first`), and the later ones are in `file`.
 pub(super) struct Backlog<'a> {
     pieces: &'a Sender<Piece>,
     first: Option<Vec<u8>>,

@@ -139,8 +139,8 @@ impl SlowOperations {
         }
     }
 
-    /// Called when no write is in progress. If an operation other than a write was slow, returns its time span.
-    /// Examples are creating a segment, saving epochs and renaming files.
+    /// Called when no log write is in progress. If another disk operation was slow, such as creating a segment, saving
+    /// epochs or renaming a file, returns the time span of that operation.
     pub fn settled(&mut self, clock: impl FnOnce() -> Instant) -> Option<Range<Instant>> {
         let span = self.step.take()?;
         if let Some(unsaid) = self.take_warning(clock()) {

@@ -20,7 +20,7 @@ use crate::storage::apache::SnapWriter;
 use crate::storage::log::read_between;
 use crate::wire::quorum::put_committed;
 
-/// Pieces that are produced in advance, about a megabyte each.
+/// How many pieces a stream's thread may produce before they are sent. Each piece is about a megabyte.
 const PIECES_AHEAD: usize = 2;
 
 /// Size of one piece of a snapshot.
@@ -31,7 +31,7 @@ const STATE_PIECE_BYTES: usize = 1 << 20;
 const STREAMS_MAX: usize = 32;
 
 /// The stream limit for a learner of this rank (voter, observer or unknown server). The learner gets a stream only
-/// while fewer streams than this are running.
+/// while the number of running streams, of all ranks together, is below this limit.
 const fn streams_max(rank: LearnerRank) -> usize {
     match rank {
         LearnerRank::Voter => STREAMS_MAX,

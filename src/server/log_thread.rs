@@ -51,7 +51,7 @@ pub(super) fn run(
     let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut completions = Vec::new();
     loop {
-        // This call also arms the wake-up for the next command. It fails if the replica is gone: exit at once.
+        // This also makes the next command wake the thread. It fails only if the replica is gone, so exit then.
         let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {
@@ -95,7 +95,7 @@ pub(super) fn run(
         {
             reporter.send(LogMessage::SlowDisk(span));
         }
-        // Do not pause if a batch has arrived: its wake-up was already sent, so the batch would wait out the pause.
+        // Do not pause if a batch is in the inbox: it would not wake this thread again, so the pause would delay it.
         if core.is_quiet()
             && inbox.is_empty()
             && let Some(rest) = core.rest()

@@ -88,8 +88,8 @@ pub enum StartError {
     Thread(std::io::Error),
 }
 
-/// Entries per ring of an embedded server's executor. Some kernels count rings as locked memory. With this depth a server
-/// needs at most 300 KiB, so the usual limit of 8 MiB is enough for more than 20 servers.
+/// Entries per io_uring of an embedded server's executor. Some kernels count the rings as locked memory. With this
+/// depth a server locks at most 300 KiB, so the usual limit of 8 MiB (`ulimit -l`) is enough for more than 20 servers.
 const EMBEDDED_RING_DEPTH: usize = 256;
 
 /// Whether a server has its process to itself.
@@ -97,8 +97,8 @@ const EMBEDDED_RING_DEPTH: usize = 256;
 pub(super) enum Hosting {
     /// The process runs this one server until it exits.
     Dedicated,
-    /// The process may start many servers, many times. The replica shares the first shard's executor, which has small
-    /// rings and is reused by the next server.
+    /// The process may start and stop many servers. The replica runs on the first shard's executor. That executor has
+    /// small io_uring queues, and a server that starts later reuses it.
     Embedded,
 }
 
@@ -360,7 +360,7 @@ fn spawn_executors(
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
             let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
             match replica {
-                // Share one task: a separate replica task would be dropped at shard exit, before notifying others.
+                // Use one task. Otherwise the shard's exit would drop the replica before it notifies other threads.
                 Some(replica) => drop(zip(replica(), shard).await),
                 None => shard.await,
             }

@@ -40,8 +40,8 @@ pub struct Options {
     pub recovery_threads: usize,
     /// The server's id, which forms the top byte of its session ids.
     pub server_id: ServerId,
-    /// Allows session passwords that clients cannot derive (see `session::password`). If any member disables this, the
-    /// ensemble uses Apache's passwords.
+    /// Allows session passwords that cannot be derived from the session id (see `session::password`). If any member
+    /// disables this, the ensemble uses Apache's passwords, which anyone who knows the id can compute.
     pub session_keys: bool,
     /// Assignment of threads to cores.
     pub cores: Cores,
@@ -194,12 +194,13 @@ pub struct PeerOptions {
     /// This server and its addresses. They are given separately because `membership` omits a server that is about to
     /// join or was removed.
     pub own: Option<Member>,
-    /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. Its
-    /// members are needed to complete the reconfiguration.
+    /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. This
+    /// server must be able to connect to the members of that configuration, so that the reconfiguration can complete.
     pub last_seen: Option<Arc<Membership>>,
     /// Listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured ones.
     pub listen_on_all: bool,
-    /// Whether members may have several addresses, which all servers must support (`multiAddress.enabled`).
+    /// Whether a member may have several addresses (`multiAddress.enabled`). This requires all servers to support the
+    /// feature.
     pub multi_address: bool,
     /// Attempts to open the election port (`electionPortBindRetry`), a second apart; 0: no limit.
     pub bind_tries_max: u32,
@@ -288,8 +289,9 @@ pub struct ShardOptions {
     /// Bytes of requests per shard that may wait for the disk. Beyond this limit, the shard stops reading from
     /// connections that would add more.
     pub queued_bytes_max: usize,
-    /// Maximum bytes of unsent responses and events per shard. Beyond this limit, the connection with the largest
-    /// backlog is closed, unless the other shards have enough unused budget.
+    /// Maximum bytes of unsent responses and events per shard. A shard may exceed this limit while the total of all
+    /// shards stays within the sum of their limits. Beyond that, the shard closes its connection with the largest
+    /// backlog.
     pub held_bytes_max: usize,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,

@@ -52,13 +52,13 @@ pub enum RestoreError {
 /// Where and how a server stages a file.
 #[derive(Clone, Debug)]
 pub struct Staging {
-    /// The folder with the snapshots and epochs. The file is staged next to it, in `dataDir`.
+    /// The folder with the snapshots and epochs. The uploaded file is staged in its parent folder, `dataDir`.
     snapshot_folder: PathBuf,
     tree: tree::Options,
 }
 
 impl Staging {
-    /// For the server that has these options.
+    /// Returns the staging settings of the server that has these options.
     pub fn of(options: &Options) -> Self {
         Self { snapshot_folder: options.snapshot_folder.clone(), tree: options.tree }
     }

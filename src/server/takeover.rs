@@ -116,7 +116,7 @@ pub fn judge(options: &Options, apache: &ApacheFolders, wants_end: bool) -> Resu
     Ok(Some(Judged { decision, apache, own }))
 }
 
-/// Returns `None` if our folder has no data.
+/// Finds the end of the history in our folder. Returns `None` if the folder has no data.
 fn own_end(disk: &mut dyn crate::storage::disk::Disk, options: &Options) -> Result<Option<OwnEnd>, StorageError> {
     let how = recovery::Options {
         history_records_max: 1,

@@ -201,7 +201,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(Options::in_folder(folder.path())).expect("starts");
 
-    // The client stays silent and keeps the connection open, so the server closes it.
+    // After `closeSession`, this client stays silent and does not disconnect. The server must close the connection.
     let quiet = connect(&server);
     let mut out = Vec::new();
     put_request(&mut out, 1, OpCode::CLOSE_SESSION, |_| ());
@@ -209,7 +209,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     assert_eq!(header(&receive(&quiet)).xid, Xid(1));
     expect_end(&quiet);
 
-    // The client continues as if its session were open.
+    // This client keeps sending requests after `closeSession`. They get no response.
     let eager = connect(&server);
     let mut out = Vec::new();
     put_set(&mut out, 1);
@@ -223,7 +223,7 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     assert_eq!(header(&receive(&eager)).xid, Xid(2));
     expect_end(&eager);
 
-    // The znode still exists, so no request after the close was executed.
+    // The server still serves new clients afterwards.
     let third = connect(&server);
     let mut out = Vec::new();
     put_get(&mut out, 1);
@@ -642,8 +642,8 @@ fn a_client_that_never_stops_sending_lets_the_others_in() {
     flooding.join().expect("it ends with the server");
 }
 
-/// Clients queue reads after writes that complete together. The server must not produce more responses at once than a
-/// client is allowed to leave unread.
+/// Many clients queue reads after writes that complete at the same time, and then read no responses. The server must
+/// not answer all of these reads at once, but only as many as a client is allowed to leave unread.
 #[test]
 fn answers_behind_writes_are_made_as_they_are_taken() {
     const DATA: usize = 1_000_000;
@@ -772,7 +772,7 @@ fn a_new_leader_stands_at_the_start_of_its_epoch() {
 fn a_part_that_panics_ends_the_server() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
-    // The panic hits one of the disk writes that prepare the log or that clients cause.
+    // The 20th disk write or sync panics, either while the log is prepared or during a client's request.
     options.fault = Some("panic:20".parse().expect("a fault"));
     let server = Server::start(options).expect("starts");
     // The server may stop at any moment. It must report that, and not leave the caller waiting.

@@ -14,8 +14,8 @@ use crate::ids::ServerId;
 use crate::replica::message::{Condition, Standing};
 use crate::time::Instant;
 
-/// A server is not ready if a thread or the disk is late by this many ticks. The value equals the shortest session
-/// timeout.
+/// A server is not ready if a thread or a disk operation has made no progress for this many ticks. The value equals the
+/// shortest session timeout.
 const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 

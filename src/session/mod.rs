@@ -87,8 +87,8 @@ struct Session {
     filed: u64,
 }
 
-/// The maximum number of touched sessions in one report to the leader. The report must fit the packet size limit of any
-/// leader. Apache's limit allows 170,000 sessions.
+/// The maximum number of touched sessions in one report from a learner to its leader. The report must fit in one
+/// packet, whichever server leads. An Apache leader's packet size limit allows about 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
 /// The `filed` value of a session that is in no expiry bucket, as on a learner. Rescheduling only moves a session to a
@@ -199,7 +199,8 @@ impl Sessions {
         self.rest(Duty::Learner);
     }
 
-    /// Resets all state of the previous mode. Closing sessions become live again unless their close was committed.
+    /// Switches to the mode `duty`, and resets all state of the previous mode, such as the expiry queue and the owners.
+    /// A closing session becomes live again, unless a multi-transaction close of it has already started.
     fn rest(&mut self, duty: Duty) {
         self.duty = duty;
         self.queue.clear();
@@ -235,8 +236,9 @@ impl Sessions {
         is_new
     }
 
-    /// Starts a multi-transaction close with transaction `zxid`, and returns the session's owner. The caller must
-    /// finish the close. The session [expires](Self::expire) only if a restart or a leader change interrupts it.
+    /// Starts closing a session in several transactions, the first of which is `zxid`. Returns the session's owner. The
+    /// caller must create the remaining transactions. The session does not [expire](Self::expire) meanwhile, unless a
+    /// restart or a leader change interrupts the close.
     pub fn begin_end(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
@@ -272,8 +274,8 @@ impl Sessions {
         self.journal.clear();
     }
 
-    /// All sessions as of transaction `zxid`, unordered, for a snapshot of the tree at the same zxid. Later
-    /// transactions must still be undoable.
+    /// All sessions as of transaction `zxid`, unordered, for a snapshot of the tree at the same zxid. The journal must
+    /// still hold the undo information for all later transactions.
     ///
     /// # Panics
     /// If a later transaction that changed the table is already [committed](Self::committed).
@@ -507,7 +509,8 @@ impl Sessions {
         None
     }
 
-    /// When to call [`Self::expire`] next. That call finds nothing if all due sessions have been touched.
+    /// When to call [`Self::expire`] next. That call may return no session, because a touch may have extended the
+    /// deadline of every session in the bucket that is due.
     pub fn next_expiry(&self) -> Option<Instant> {
         self.queue.next_due()
     }

@@ -76,7 +76,7 @@ impl Passwords {
     }
 }
 
-/// Whether the session accepts only the password derived from the key.
+/// Whether the session accepts only the password derived from the key, and rejects Apache's password.
 fn is_protected_by(key: &SessionKey, session: SessionId) -> bool {
     key.stage == KeyStage::InUse && generation_of(session) == Some(key.generation)
 }

@@ -92,7 +92,7 @@ fn revalidate_session_takes_the_new_timeout_for_touches_only() {
     assert_eq!(sessions.expire(at_ms(6000)), []);
     assert_eq!(sessions.expire(at_ms(9999)), []);
     assert_eq!(sessions.expire(at_ms(10_000)), [A]);
-    // The stale entry of the first timeout expires no session.
+    // The queue still has a stale entry for the original 30 s timeout. That entry must not expire anything.
     assert_eq!(sessions.expire(at_ms(100_000)), []);
     assert_eq!(sessions.reopen(A, 4000, ONE, at_ms(0)), Err(SessionError::Closing));
     assert_eq!(sessions.reopen(B, 4000, ONE, at_ms(0)), Err(SessionError::Unknown));

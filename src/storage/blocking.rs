@@ -3,7 +3,7 @@
 use super::disk::{Disk, DiskError, FileId, Operation};
 use super::error::StorageError;
 
-/// No other operation is in flight, so any token identifies the completion.
+/// The token of every operation submitted here. Its value does not matter, because no other operation is in flight.
 const TOKEN: u64 = 2;
 
 /// Reads up to `len` bytes of a file from `offset`; fewer if it ends before.

@@ -64,7 +64,8 @@ pub enum OperationError {
     /// A new znode was given a negative version. To clients, -1 means any version.
     #[error("the version must not be negative")]
     NegativeVersion,
-    /// The writer has not seen the current version.
+    /// The new version that the caller passed is not the znode's current version plus one. The caller has therefore not
+    /// seen the current data.
     #[error("version {given} is not the successor of {present}")]
     BadVersion {
         /// The znode's version.

@@ -18,23 +18,24 @@
 //!     20    4  CRC32 of everything before it; in version 3 at offset 24
 //! ```
 //!
-//! A mark is a flag that says that the rest of the directory may be incomplete. Bit 0 means that the history is in
-//! doubt ([`Epochs::in_doubt`]). A file with an unknown mark is rejected. If the two files differ, a mark in either one
-//! counts, because verifying a history again is harmless.
+//! A *mark* is a flag in the epoch file that warns that the other data in the directory may be incomplete. Bit 0 means
+//! that the history is in doubt ([`Epochs::in_doubt`]). A file with an unknown mark is rejected. If the two files
+//! differ, a mark that is set in either file counts as set, because verifying a history again is harmless.
 //!
 //! A third file holds the history id ([`HistoryId`]). If the id and the epochs change together, this file is written
-//! first. If the file is damaged or missing, the id is unknown. The server then compares its whole state with the
-//! leader's before it accepts the leader's state as a replacement.
+//! first. If the file is damaged or missing, the id is unknown, and cannot show whether this server and its leader
+//! share a history. The server then compares its whole state with the leader's before it accepts the leader's state as
+//! a replacement.
 //!
 //! ```text
 //! epochs.history: offset size
 //!      0    8  magic "zoohistr"
-//!      8    8  the history
+//!      8    8  history id
 //!     16    4  CRC32 of bytes 0..16
 //! ```
 //!
-//! If these files do not exist, Apache's decimal text files `acceptedEpoch` and `currentEpoch` are read. They are
-//! removed when the first epoch is saved.
+//! If the two epoch files do not exist, the epochs are read from Apache's decimal text files `acceptedEpoch` and
+//! `currentEpoch`. Those text files are removed when an epoch is first saved.
 
 use super::blocking::{perform_now, read_range};
 use super::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
@@ -242,7 +243,7 @@ pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
 
 /// The contents of the two epoch files.
 struct Copies {
-    /// The maximum over the valid copies, or `None` if neither file exists.
+    /// The highest epochs found in the valid copies, or `None` if neither file exists.
     newest: Option<Epochs>,
     /// Both copies exist, are valid and agree.
     are_both_sound: bool,
@@ -263,8 +264,8 @@ impl Copies {
             saved.whole[index] = entry.len == BLOCK_LEN as u64;
             match decode(&read_range(disk, name, 0, BLOCK_LEN + 1)?) {
                 Some(epochs) => {
-                    // The copies differ after a crash between the two writes. An epoch that is in only one copy must
-                    // not be reported as saved.
+                    // A crash between the two writes leaves different copies. The next save must then rewrite them,
+                    // because an epoch counts as saved only when it is in both.
                     saved.are_both_sound &= saved.newest.is_none_or(|other| other == epochs);
                     let newest = saved.newest.get_or_insert_default();
                     newest.accepted = newest.accepted.max(epochs.accepted);

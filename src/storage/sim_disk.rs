@@ -66,7 +66,8 @@ struct UnderWay {
 enum Work {
     File(FileId, Operation),
     Remove(String),
-    /// Syncs only the directory changes that were complete at submission. The value is their number.
+    /// A directory sync. It covers only the directory changes that were complete at its submission, and the value is
+    /// the number of those changes.
     SyncNames(u64),
 }
 

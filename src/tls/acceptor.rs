@@ -155,8 +155,8 @@ impl Acceptor {
         self.trust.as_ref().is_some_and(|trust| trust.client_auth_mandatory())
     }
 
-    /// Whether a handshake would accept this certificate chain now. The caller must know from another handshake that
-    /// the client has the private key.
+    /// Whether a handshake would accept this certificate chain now. This does not check that the client has the private
+    /// key. The caller must already know that from an earlier handshake.
     pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
         let (Some(trust), [own, issuers @ ..]) = (&self.trust, chain) else { return false };
         trust.verify_client_cert(own, issuers, UnixTime::now()).is_ok()

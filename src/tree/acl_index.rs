@@ -12,8 +12,9 @@ const IP: &str = "ip";
 /// The index of one ACL. It does not hold the ACL's bytes, so calls must pass the ACL that it was built from.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct AclIndex {
-    /// One element per distinct pair of scheme and id, in sorted order. It holds the offset of such an entry in the
-    /// ACL's bytes, and the union of the permissions granted to the pair.
+    /// The ACL's entries of all schemes except `ip`, sorted by scheme and id. Entries with the same scheme and id are
+    /// merged into one element. An element holds the offset of one of those entries in the ACL's bytes, and the union
+    /// of their permissions.
     named: Box<[(u32, Perms)]>,
     ranges: Box<[(IpRange, Perms)]>,
 }

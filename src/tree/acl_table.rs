@@ -151,7 +151,8 @@ impl AclTable {
     }
 }
 
-/// The writer's side of the table.
+/// Assigns ids to ACLs, and counts the znodes that use each ACL. Only the writer needs this, so it is kept apart from
+/// the `AclTable` of each version.
 #[derive(Default)]
 pub(super) struct Interner {
     /// An ordered map, because clients choose the ACLs and could provoke collisions in a hash map. There are few ACLs,
@@ -211,7 +212,7 @@ impl Interner {
         self.recount_by(table, uses.map(|id| (id, 1)));
     }
 
-    /// Like [`Self::recount`], with a znode count per id.
+    /// Like [`Self::recount`], but `uses` yields pairs of an ACL id and the number of znodes that have this id.
     pub(super) fn recount_by(&mut self, table: &AclTable, uses: impl Iterator<Item = (AclId, u64)>) {
         self.ids.clear();
         self.free.clear();

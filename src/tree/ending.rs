@@ -1,9 +1,10 @@
 //! Deletes the ephemerals of a closed session. One transaction may delete hundreds of thousands.
 //!
 //! The cost is mostly cache misses, because each znode, its path and its entries in three maps are scattered in memory.
-//! Three measures reduce the misses. First, the session's path list is removed in one step instead of path by path.
-//! Second, the sort copies a few bytes of each path into its array, so that it rarely has to read the paths. Third, the
-//! data for the next deletions is [prefetched](super::View::look_ahead).
+//! Three measures reduce the misses. First, the session's list of ephemerals is removed in one step instead of path by
+//! path. Second, when these paths are sorted, a few bytes of each are copied into the array being sorted, so most
+//! comparisons need not read the paths. Third, the data for the next deletions is
+//! [prefetched](super::View::look_ahead).
 
 use std::ops::Deref;
 
@@ -47,8 +48,8 @@ impl Tree {
         }
     }
 
-    /// Deletes one ephemeral of a session whose ephemerals are deleted in several transactions. Such a transaction does
-    /// not name the session, so the session is taken from the znode's owner.
+    /// Deletes one ephemeral of a session that is being closed in several transactions. These transactions carry no
+    /// session id. The session to report in the resulting `Change` is therefore read from the znode's `ephemeralOwner`.
     pub(super) fn delete_in_step(
         &mut self,
         path: &str,
@@ -72,7 +73,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Prefetches for deleting these znodes. Assumes that most have the same parent as the first.
+    /// Prefetches the memory that deleting these znodes will read: the znodes, and their entries in the parent's child
+    /// map. Only the parent of the first path is searched, on the assumption that most of the znodes are siblings.
     fn look_ahead(&self, paths: &[impl Deref<Target = str>; AHEAD_MAX]) {
         self.head.look_ahead(&paths.each_ref().map(|path| path.as_bytes()));
         let parent = split_path(&paths[0]).and_then(|(parent, _)| self.head.znode(parent));

@@ -42,8 +42,9 @@ pub enum OwnerKind {
 }
 
 impl OwnerKind {
-    /// Classifies an owner (`EphemeralType.get`). An undefined extended feature is treated as a session id; Apache
-    /// throws an exception.
+    /// Determines a znode's type from its `ephemeralOwner` (`EphemeralType.get`). TTL is the only extended type that is
+    /// defined. An owner that marks any other extended type is treated as a session id, whereas Apache throws an
+    /// exception.
     pub const fn of(owner: i64, options: OwnerOptions) -> Self {
         if owner == 0 {
             Self::Persistent

@@ -39,7 +39,8 @@ pub enum LoadError {
     UnknownAcl(SharedStr),
 }
 
-/// A subset of the znodes being loaded, with their totals.
+/// A subset of the znodes being loaded, with the sums of their digests and sizes. Each loading thread fills its own
+/// part.
 pub struct Part {
     options: NodeOptions,
     znodes: Leaves<Znode>,
@@ -48,7 +49,8 @@ pub struct Part {
     siblings: Vec<Siblings>,
     digest: u64,
     data_size: u64,
-    /// Per ACL: the number of znodes and the path of one of them.
+    /// For each ACL id: the number of znodes that use it, and the path of one of them. The path goes into the error if
+    /// the ACL turns out to be unknown.
     lists: BTreeMap<AclId, (u64, SharedStr)>,
     /// The kind, owner and path of ephemeral, container and TTL znodes, which are also indexed separately.
     owned: Vec<(OwnerKind, i64, SharedStr)>,
@@ -159,8 +161,8 @@ impl Part {
 /// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// The children of one parent: the path of one child (which identifies the parent), the child map, and the children's
-/// number and size.
+/// The children of one parent, as a tuple. The first field is the path of any one child, from which the parent's path
+/// is derived. The second is the child map, and the third is the number and size of the children.
 type Family = (SharedStr, Map<ChildName>, Usage);
 
 /// Builds a tree from the parts of a snapshot.
@@ -254,8 +256,8 @@ impl Loader {
     }
 }
 
-/// Gives each parent its child map and its subtree total (the number and size of its descendants). If there is a
-/// `problem`, frees the child maps instead and returns the problem.
+/// Gives each parent its child map, and records the number and size of its descendants. If `problem` is set, the load
+/// has already failed. The function then frees the child maps and returns that error.
 fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
     let mut parents = Vec::with_capacity(families.len());
     for (path, mut children, usage) in families {
@@ -286,7 +288,8 @@ fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<Lo
     Ok(())
 }
 
-/// Builds the child map of each parent. Each map is returned with the path of one child.
+/// Builds the child map of each parent. Each map is returned with the path of one child, from which the caller derives
+/// the parent's path.
 fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> Vec<Family> {
     siblings.sort_unstable_by_key(|some| some.parent_hash);
     let (mut families, mut scratch) = (Vec::new(), Scratch::default());

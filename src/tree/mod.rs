@@ -14,7 +14,7 @@
 //! | [`succession`](self) | whether one state can be a successor of another |
 //! | [`load`](self) | `Loader`: builds a tree from a snapshot |
 //! | [`znode`](self) | `Znode`; `stat` has its stored metadata |
-//! | `subtrees` | the totals of each znode's descendants, for quotas and counts |
+//! | `subtrees` | the number and size of each znode's descendants, for quotas and `getAllChildrenNumber` |
 //! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | one ZooKeeper rule each |
 //!
 //! Invariants, which the tests recompute from scratch:

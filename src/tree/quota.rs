@@ -1,7 +1,8 @@
 //! Quota paths and the text format of limits and usage (Apache's `Quotas`, `StatsTrack` and `PathTrie`).
 //!
-//! The quota of `/a` is stored in `/zookeeper/quota/a/zookeeper_limits` and `.../zookeeper_stats`. Each change updates
-//! the usage of the nearest enclosing quota. The tree writes the data of the stats znode without changing its stat.
+//! The quota of `/a` is stored in two znodes below `/zookeeper/quota/a`: `zookeeper_limits` holds the limits, and
+//! `zookeeper_stats` holds the usage. Each change to a znode updates the usage of the nearest enclosing quota. This
+//! update rewrites the data of `zookeeper_stats`, but does not change that znode's `Stat`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -97,7 +98,8 @@ fn first_pairs(data: &[u8]) -> &[u8] {
     &data[..end]
 }
 
-/// Keeps the field order and the seemingly spurious `=` that the parsers of ZooKeeper 3.4 need.
+/// Writes Apache's text format. The parsers of ZooKeeper 3.4 need this field order, and they need the extra `=` after
+/// the `bytes` value when more fields follow.
 impl fmt::Display for StatsTrack<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "count={},bytes={}", self.count.unwrap_or(-1), self.bytes.unwrap_or(-1))?;

@@ -3,11 +3,11 @@
 //! Creating a quota needs both numbers immediately, on every member and also during log replay. `getAllChildrenNumber`
 //! needs only the number of descendants.
 //!
-//! The two numbers of one znode are its *total*. The totals are not stored in the znodes, because each change would
-//! then have to copy all ancestors for the next version. Instead, the writer keeps them in one array, where each total
-//! links to the total of the parent znode. A change follows these links, which costs a few instructions per level of
-//! its path. Readers cannot access the array, so each version stores a copy of the count, but only for [`LARGE`]
-//! subtrees.
+//! A znode's *total* is the number of its descendants together with their data size. The totals are not stored in the
+//! znodes, because each change would then have to copy all ancestors for the next version. Instead, the writer keeps
+//! them in one array, where each total links to the total of the parent znode. A change follows these links, which
+//! costs a few instructions per level of its path. Readers cannot access the array. For them, each version stores a
+//! copy of the descendant counts, but only for [`LARGE`] subtrees.
 //!
 //! A znode has a total only while it has children. The root has none, because the view already knows the znode count
 //! and the data size of the whole tree.
@@ -61,7 +61,8 @@ impl Usage {
     }
 }
 
-/// The number and size of one znode's descendants. A total that counts no znodes is free for reuse.
+/// The number and size of one znode's descendants. If the number is zero, this element of the array is unused and can
+/// be assigned to another znode.
 #[derive(Clone, Copy, Default)]
 struct Total {
     /// The total of the znode's parent.
@@ -108,8 +109,8 @@ impl Subtrees {
         self.mark(lowest_large);
     }
 
-    /// Subtracts a childless znode from `parent`, which is its parent's total, and from all totals above it. Frees
-    /// `parent` if the znode was the last child.
+    /// Subtracts the usage of a removed znode, which had no children, from the totals of all its ancestors. `parent` is
+    /// the total of its parent. That total is freed if the parent has no children left.
     pub(super) fn remove(&mut self, parent: SubtreeId, znode: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -126,8 +127,9 @@ impl Subtrees {
         self.outdated.extend(outdated.filter(|subtree| self.outdated.last() != Some(subtree)));
     }
 
-    /// Updates the view's counts after [`Self::add`] and [`Self::remove`]. Call it once per transaction, not per znode:
-    /// a transaction can change many znodes that each have thousands of large ancestors.
+    /// Copies the descendant counts that [`Self::add`] and [`Self::remove`] have changed into the view, for large
+    /// subtrees only. Call it once per transaction, not once per znode: a transaction can change many znodes, and each
+    /// may have thousands of ancestors with large subtrees.
     #[inline]
     pub(super) fn publish(&mut self, large: &mut Map<Descendants>, heap: &mut Heap) {
         while let Some(outdated) = self.outdated.pop() {
@@ -141,7 +143,7 @@ impl Subtrees {
             let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
                 _ if !usage.is_large() => _ = large.remove(heap, &subtree),
-                // Already correct, and so are the ancestors: an earlier call updated them, or the changes cancel out.
+                // Ancestors are correct if this count is: an earlier call updated them, or the changes cancel out.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),
@@ -166,14 +168,15 @@ impl Subtrees {
         below.usage.plus(Usage::of_znode(path, znode.data_len()))
     }
 
-    /// Restores the totals of the older state `was`. Visits only the znodes near those that have changed since.
+    /// Rolls the totals back from the state `head` to the older state `was`. It visits only the znodes that differ
+    /// between the two states, and a few that are stored near them in the map.
     pub(super) fn rewind(&mut self, head: &View, was: &View) {
         let (gone, back) = head.nodes.differences(&was.nodes);
         let usage = |znode: &Znode| Usage::of_znode(znode.path(), znode.data_len());
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // Restore the links first: a total that was reused for another znode still links to that znode's parent.
+        // Restore the parent links first. A total may have been reused since `was`, and then links to the wrong parent.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }
@@ -184,7 +187,8 @@ impl Subtrees {
         self.unused = unused.map(|(index, _)| SubtreeId::at(index)).collect();
     }
 
-    /// Changes the totals of all ancestors of `path`, but not the copies in the view.
+    /// Adds `change` to the totals of all ancestors of `path`. Does not update the descendant counts that the view
+    /// stores for large subtrees.
     fn shift(&mut self, view: &View, path: &str, change: Usage) {
         self.update(subtree_around(view, path), |_, total| total.usage = total.usage.plus(change));
     }

@@ -35,7 +35,7 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // The znode was deleted, so its parent must have changed. A missing parent is checked separately.
+                // A deleted znode's parent must have changed since. A missing parent is checked in its own iteration.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

@@ -233,7 +233,8 @@ impl Version {
         &self.0.pin
     }
 
-    /// The pin, if this is the only handle to the version. No other reader can then obtain one.
+    /// Returns the version's pin if this is the only handle to the version. In that case no other reader exists or can
+    /// appear, so the caller may release parts of the version early.
     fn sole_pin(&mut self) -> Option<&Pin> {
         Arc::get_mut(&mut self.0).map(|pinned| &pinned.pin)
     }

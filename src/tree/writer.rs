@@ -29,8 +29,8 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// At the end of each batch, the tree examines replaced map nodes and frees those that no version needs. The limit on
-/// the number of nodes examined is never lower than this (about 0.1 ms of work).
+/// At the end of each batch, the tree examines replaced map nodes and frees those that no version needs. It may examine
+/// this many nodes (about 0.1 ms of work), plus twice the number that the batch has replaced.
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -64,7 +64,8 @@ impl Options {
 /// The result of applying a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// OK, or the reason why it had no effect or a partial one. For a rejected request, the error in the record.
+    /// OK, or the reason why the transaction had no effect or only a partial effect. For an error transaction, which
+    /// logs a rejected request, this is the error code in the record.
     pub err: ErrorCode,
     /// The znode's resulting stat, for operations whose reply includes one: create2, createTTL, createContainer,
     /// setData, setACL, reconfig.
@@ -76,7 +77,7 @@ pub struct Applied {
 /// The result of one operation in a multi.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppliedSub {
-    /// Its operation; [`OpCode::ERROR`] throughout a failed multi.
+    /// The operation's type. If the multi failed, this is [`OpCode::ERROR`] for all of its operations.
     pub op: OpCode,
     /// As in [`Applied`].
     pub err: ErrorCode,
@@ -129,9 +130,9 @@ pub struct Tree {
 /// The resulting stat, if any, or the reason why the transaction failed.
 type Outcome = Result<Option<Stat>, ErrorCode>;
 
-/// Whether this transaction deletes an ephemeral of a closing session whose ephemerals are deleted in several
-/// transactions. Such a transaction is a `delete` without a session id. The deletion of an expired container has no
-/// session id either, but its operation is `deleteContainer`.
+/// Whether this transaction is one step of closing a session that has too many ephemerals for a single transaction.
+/// Such a step deletes an ephemeral with the operation `delete`, and has no session id. The deletion of an expired
+/// container has no session id either, but its operation is `deleteContainer`.
 fn is_ending_step(header: &TxnHeader) -> bool {
     header.session == SessionId::NONE && header.op == OpCode::DELETE
 }
@@ -272,7 +273,7 @@ impl Tree {
             let mut behind_error = false;
             for sub in subs {
                 if !is_of_multi(sub.op, &sub.txn) {
-                    // Stop, as Apache does: it throws here, skips the rest and treats the transaction as applied.
+                    // Invalid in a multi. Like Apache, skip the remaining operations and count the multi as applied.
                     break;
                 }
                 behind_error |= sub.op == OpCode::ERROR;
@@ -521,7 +522,8 @@ impl Tree {
         }
     }
 
-    /// Removes a childless znode that its parent no longer lists. `subtree` is the parent's total.
+    /// Removes a znode that has no children and has already been removed from its parent's child map. `subtree`
+    /// identifies the parent's descendant count and size, from which the znode is subtracted.
     fn remove(&mut self, path: &SharedStr, subtree: SubtreeId) {
         let head = &mut self.head;
         let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
@@ -536,7 +538,7 @@ impl Tree {
             OwnerKind::Ttl => drop(head.ttls.remove(&mut self.heap, path)),
             OwnerKind::Ephemeral => {
                 let session = SessionId(znode.stat.ephemeral_owner);
-                // For a closing session, `take_ephemerals` may already have removed the owner.
+                // If the session is closing, `take_ephemerals` may already have removed its entry from `owners`.
                 if let Some(owner) = head.owners.get_mut(&mut self.heap, &session) {
                     owner.paths.remove(&mut self.heap, path);
                     if owner.paths.is_empty() {
@@ -550,8 +552,9 @@ impl Tree {
         self.acls.release(&mut head.acls, acl);
     }
 
-    /// Removes all descendants of a znode. A delete finds children only during replay over a fuzzy snapshot. They
-    /// belong to a later incarnation of the znode, and the log will create both again.
+    /// Removes all descendants of a znode that is being deleted. Such a znode can have children only while a log is
+    /// replayed over a fuzzy snapshot. The snapshot then holds a znode that was created later at the same path. Later
+    /// transactions in the log will create that znode and its children again.
     fn remove_below(&mut self, path: &SharedStr) {
         let mut below = Vec::new();
         self.head.descend(path, |znode| below.push(znode.path.clone()));
@@ -574,7 +577,8 @@ impl Tree {
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
     }
 
-    /// Adds the usage of a new child to `subtree`, which is its parent's total, and to all totals above it.
+    /// Adds a new child to the descendant counts and sizes of all its ancestors. `subtree` identifies those of its
+    /// parent.
     fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, child: Usage) {
         if is_first {
             self.subtrees.link(&self.head, subtree, parent_path);
@@ -636,7 +640,8 @@ impl Tree {
         }
     }
 
-    /// Writes quota usage. As in Apache, this affects no version, watch or digest.
+    /// Writes the usage of a quota to its stats znode. As in Apache, this triggers no watch, and changes neither the
+    /// znode's version nor the tree's digest.
     fn write_usage(&mut self, stats_path: &str, usage: &str) {
         let head = &mut self.head;
         let Some(znode) = head.nodes.get_mut(&mut self.heap, stats_path) else { return };
@@ -646,7 +651,8 @@ impl Tree {
         self.subtrees.resize(&self.head, stats_path, before, usage.len());
     }
 
-    /// Sets the ACL reference counts and drops unused ACLs. Called after a load, which interns all ACLs first.
+    /// Sets the reference count of each ACL and drops the unused ACLs. Called at the end of a load, because the loader
+    /// interns all ACLs of the snapshot before it knows which znodes use them.
     pub(super) fn count_acls(&mut self, znodes: impl Iterator<Item = (AclId, u64)>) {
         let head = &mut self.head;
         self.acls.recount_by(&head.acls, znodes);

@@ -41,7 +41,7 @@ impl Marks {
     const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
-        // The open ACL's id is all ones, so `acl.0 & Self::ACL` below gives the value that is reserved for it.
+        // `AclId::OPEN` is all ones, so masking it below sets all ACL bits, which is the value reserved for it.
         let digested = if is_digested { Self::IS_DIGESTED } else { 0 };
         Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | digested)
     }
@@ -191,7 +191,7 @@ impl Znode {
 
     /// Its contribution to the tree's digest.
     pub(super) fn digest(&self) -> u64 {
-        // Not cached: it is a CRC of only 60 bytes, computed twice per change.
+        // The digest is not cached, because it is cheap: a CRC of 60 bytes, needed only twice per change.
         if self.marks.is_digested() { digest::node_digest(self.prefix_crc, &self.persisted()).into() } else { 0 }
     }
 
@@ -229,7 +229,7 @@ pub(super) fn split_path(path: &str) -> Option<(&str, &str)> {
     let slash = path.rfind('/')?;
     let (parent, name) = (&path[..slash], &path[slash + 1..]);
     match (parent, name) {
-        // "/" as a parent would make "//a" a child of the root.
+        // Reject an empty name. Also reject the parent "/", which would make "//a" a child of the root.
         (_, "") | ("/", _) => None,
         ("", name) => Some(("/", name)),
         parent_and_name => Some(parent_and_name),
@@ -242,7 +242,8 @@ fn name_in(path: &str) -> &str {
     &path[slash + 1..]
 }
 
-/// The position of a znode's total in the writer's [`Subtrees`](super::subtrees::Subtrees).
+/// The index of a znode's *total* (the number and size of its descendants) in the writer's
+/// [`Subtrees`](super::subtrees::Subtrees).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SubtreeId(u32);
 
@@ -281,7 +282,8 @@ impl Children {
         self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
     }
 
-    /// Adds a child. If it is the first child, calls `open` to allocate a subtree total, and returns true.
+    /// Adds a child. For the first child, calls `open` to allocate the parent's total (the number and size of its
+    /// descendants). Returns true if this was the first child.
     pub(super) fn list(&mut self, heap: &mut Heap, path: SharedStr, open: impl FnOnce() -> SubtreeId) -> bool {
         let (names, subtree) = &mut **self.0.get_or_insert_default();
         let is_first = names.is_empty();
@@ -292,8 +294,8 @@ impl Children {
         is_first
     }
 
-    /// Removes a child's name, or returns `None` if there is no such child. Otherwise returns the id of the parent's
-    /// subtree total, from which the caller must still subtract the child.
+    /// Removes a child's name. Returns the id of the parent's total (the number and size of its descendants), from
+    /// which the caller must still subtract the child. Returns `None` if there is no such child.
     pub(super) fn unlist(&mut self, heap: &mut Heap, name: &str) -> Option<SubtreeId> {
         let (names, subtree) = self.0.as_deref_mut()?;
         names.remove(heap, name).then_some(*subtree)
@@ -320,7 +322,8 @@ impl Deref for Children {
 }
 
 impl Clone for Znode {
-    /// Only for use by the map, which replaces the original with the clone. Both share one child map.
+    /// Only the map may clone a znode, because the clone shares its child map with the original. This is safe when the
+    /// clone replaces the original in the current version.
     fn clone(&self) -> Self {
         Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
     }
@@ -404,7 +407,8 @@ pub(super) struct Owner {
 }
 
 impl Clone for Owner {
-    /// Only for use by the map, which replaces the original with the clone. Both share one path map.
+    /// Only the map may clone an `Owner`, because the clone shares its map of paths with the original. This is safe
+    /// when the clone replaces the original in the current version.
     fn clone(&self) -> Self {
         Self { session: self.session, paths: self.paths.share() }
     }
@@ -430,7 +434,7 @@ impl Entry for Owner {
     }
 }
 
-/// The number of znodes below the top of a large subtree.
+/// The number of descendants of a znode whose subtree is too large for a reader to count by visiting it.
 #[derive(Clone, Debug)]
 pub(super) struct Descendants {
     pub(super) subtree: SubtreeId,

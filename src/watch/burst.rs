@@ -28,7 +28,8 @@ pub fn positions(mut events: Events) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Events that have happened but have not fired their watches yet. The table must not change until they have.
+/// Collects events that have happened but have not fired their watches yet. The watch table must not change until the
+/// burst has fired.
 #[derive(Debug, Default)]
 pub struct Burst {
     /// All events so far.
@@ -153,7 +154,7 @@ impl Burst {
             let touched = &self.touched[*at];
             all | touched.heard_by(table.paths.watchers(touched.slot).modes(watcher))
         };
-        // Either list can be long: other clients may watch every ancestor of a deep path. So search the shorter one.
+        // Search the shorter list: the watcher's own paths, or those with events since its last call. Both can be long.
         let (own, new) = (left.slots.as_slice(), &self.log[logged..]);
         let heard = if own.len() < new.len() {
             own.iter().filter_map(|slot| self.by_slot.get(&PathSlot(*slot))).fold(0, add)

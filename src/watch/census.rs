@@ -1,4 +1,4 @@
-//! Counts watches for the web console, one path at a time, so that the caller can work in slices.
+//! Counts watches for the web console. Each call counts one path, so that the caller can do other work in between.
 
 use super::paths::PathSlot;
 use super::{CHILD_ONCE, DATA_ONCE, DATA_PERSISTENT, DATA_RECURSIVE, Modes, WatchTable, Watcher};

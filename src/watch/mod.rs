@@ -197,7 +197,7 @@ struct Left {
     slots: SmallVec32,
     /// The number of slots actually watched.
     live: u32,
-    /// The sum of [`path_units`] over the watched paths. It wraps at 128 GiB.
+    /// The sum of [`path_units`] over the watched paths. The sum overflows and wraps if the paths total 128 GiB.
     path_units: u32,
 }
 
@@ -366,8 +366,8 @@ impl WatchTable {
         while !self.drop_some(watcher, usize::MAX) {}
     }
 
-    /// Removes about `max` watches of a closed connection, which may have hundreds of thousands. Returns true when none
-    /// remain.
+    /// Removes about `max` watches of a closed connection. A connection may have hundreds of thousands, so the caller
+    /// spreads their removal over several calls. Returns true when none remain.
     pub fn drop_some(&mut self, watcher: Watcher, max: usize) -> bool {
         let Some(left) = self.left.get_mut(watcher.0 as usize) else { return true };
         let kept = left.slots.as_slice().len().saturating_sub(max);

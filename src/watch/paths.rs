@@ -108,7 +108,8 @@ impl Paths {
 
     /// The watched ancestors of `path`, nearest first.
     ///
-    /// A path of n bytes can have n / 2 ancestors. Hashing each from the start would take quadratic time per event.
+    /// A path of n bytes can have n / 2 ancestors. Hashing each ancestor from its first byte would take quadratic time
+    /// per event, so the ancestors share the hasher states of the path's blocks.
     pub(super) fn above(&self, path: &str) -> impl Iterator<Item = PathSlot> {
         let states = self.states(path);
         let above = std::iter::successors(parent(path), |&above| parent(above));

@@ -97,8 +97,8 @@ pub struct Acl<'a> {
 }
 
 impl<'a> Acl<'a> {
-    /// Decodes an entry. A null id is an error in schemes that use the id, because Apache throws an exception when it
-    /// validates such a list.
+    /// Decodes an entry. A null id is an error in the `world`, `digest` and `ip` schemes, because Apache throws an
+    /// exception when it validates such an entry. In other schemes a null id reads as empty.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let perms = Perms(reader.i32()?);
         let scheme = reader.ustring()?;

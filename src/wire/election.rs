@@ -225,7 +225,8 @@ pub struct Notification {
     pub state: ServerState,
     /// The sender's candidate or leader. An observer that is looking sends `i64::MIN`.
     pub leader: ServerId,
-    /// The last zxid in the log of `leader`. -1 means that the server lost its data and must not be trusted.
+    /// The last zxid in the log of the server named in `leader`. -1 means that this candidate has lost its data and
+    /// must not be trusted.
     pub zxid: Zxid,
     /// The sender's election round.
     pub election_epoch: i64,
@@ -244,7 +245,7 @@ impl Notification {
     /// |---|---|---|
     /// | 28 | up to 3.3 | version 0; the peer epoch is taken from the zxid |
     /// | 36 | 3.4.0 to 3.4.5 | rejected, as by Apache since 3.5, because the version field is missing |
-    /// | 40 | 3.4.6 to 3.4.14 | version 1, treated as 0 |
+    /// | 40 | 3.4.6 to 3.4.14 | version 1, decoded as version 0 |
     /// | 44 + n | 3.5.0 and later | version 2 with a configuration; trailing bytes are ignored |
     ///
     /// # Errors

@@ -66,7 +66,8 @@ impl ReplyHeader {
         Ok(Self { xid: Xid(reader.i32()?), zxid: Zxid(reader.i64()?), err: ErrorCode(reader.i32()?) })
     }
 
-    /// Raises the zxid in a complete reply frame to at least `zxid`. Frames without a positive zxid are unchanged.
+    /// Raises the zxid in a complete reply frame to at least `zxid`. A delayed reply needs this, because its client may
+    /// have seen later zxids since the reply was encoded. Frames without a positive zxid are unchanged.
     pub fn raise_zxid(frame: &mut [u8], zxid: Zxid) {
         const ZXID: usize = 4 + 4;
         if let Some(field) = frame.get_mut(ZXID..).and_then(|rest| rest.first_chunk_mut::<8>()) {

@@ -49,8 +49,8 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
     Err(InvalidPath(message))
 }
 
-/// Returns the first problem in an absolute path, and its position. Java counts UTF-16 units, and every allowed
-/// character is one unit.
+/// Returns the first problem in an absolute path, and its position. Apache reports the position in UTF-16 units.
+/// Counting characters gives the same number, because every allowed character is one such unit.
 fn first_bad_name(path: &str) -> Option<(&'static str, usize)> {
     let mut at = 1;
     for name in path[1..].split('/') {

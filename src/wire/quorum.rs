@@ -23,8 +23,9 @@ use crate::ids::{HistoryId, ServerId, SessionId, Zxid};
 /// more.
 pub const IDENTITIES_MAX: usize = 1024;
 
-/// Maximum total bytes of identities decoded from a packet. Apache's followers have no such limit, so exceeding it does
-/// not close the connection. The request is then treated as having no identities.
+/// Maximum total bytes of client identities that are decoded from one packet. If a forwarded request has more, it is
+/// treated as having no identities. The connection stays open, because Apache's followers do not limit the identities
+/// that they send.
 pub const IDENTITIES_BYTES_MAX: usize = 1 << 20;
 
 /// The protocol version: ZAB 1.0 with LEADERINFO and ACKEPOCH. Peers with an older version are rejected.
@@ -163,7 +164,8 @@ pub struct LearnerInfo {
     pub protocol: i32,
     /// The learner's configuration version, or 0 if omitted.
     pub config_version: i64,
-    /// The id of the learner's history.
+    /// The id of the transaction history that the learner's data belongs to. Unknown if the learner is an Apache
+    /// server.
     pub history: HistoryId,
     /// Whether the learner supports closing a session in several transactions. Such a learner never revives a partly
     /// closed session. It also accepts that the leader answers requests of different sessions out of order. False for
@@ -206,7 +208,7 @@ pub struct LeaderInfo {
     pub protocol: i32,
     /// Whether the leader accepts PING as a heartbeat from a learner that is still synchronizing.
     pub takes_signs: bool,
-    /// The id of the leader's history. Unknown if the leader is an Apache server.
+    /// The id of the transaction history that the leader's data belongs to. Unknown if the leader is an Apache server.
     pub history: HistoryId,
 }
 
@@ -309,8 +311,8 @@ pub fn decode_touches(data: &[u8]) -> Result<Vec<(SessionId, i32)>, DecodeError>
     Ok(touches)
 }
 
-/// The data of a leader's PING: sessions of the learner's clients that have moved to another server. Apache's leader sends none, and
-/// its learners ignore it.
+/// Encodes the data of a leader's PING: the sessions that have moved from the receiving learner to another server.
+/// Apache's leader sends no such data, and Apache's learners ignore it.
 pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     let mut out = Vec::with_capacity(8 * sessions.len());
     sessions.iter().for_each(|session| out.put_i64(session.0));
@@ -377,10 +379,11 @@ pub struct PacketReader {
     /// Minimum number of bytes needed to complete the next packet. Avoids parsing the same prefix repeatedly.
     needed: usize,
     data_max: usize,
-    /// How far the identities of the first packet in `unread` have been scanned. `None` until that packet's data has
-    /// arrived.
+    /// How far the client identities (`authinfo`) of the first packet in `unread` have been scanned. They follow the
+    /// packet's data, so this is `None` until the data has arrived.
     skim: Option<Skim>,
-    /// A packet already taken from `unread` whose identities are still being skipped.
+    /// A packet whose client identities exceed `IDENTITIES_BYTES_MAX`. Its header and data have been taken from
+    /// `unread`, and its identities are discarded as they arrive.
     oversized: Option<Oversized>,
 }
 

@@ -20,8 +20,8 @@ use super::txn::{TxnDigest, TxnHeader};
 /// Random bytes that only servers know.
 pub type Secret = [u8; 16];
 
-/// Key generations wrap around at this number. A session id contains the generation that was in use when the id was
-/// chosen.
+/// Keys are numbered by a counter, the generation, which wraps around at this value. Each session id contains the
+/// generation of the key that was in use when the id was chosen.
 pub const GENERATIONS: u8 = 64;
 
 /// Whether the members of an ensemble use a key.

@@ -66,7 +66,7 @@ pub enum CreateKind {
     Ttl(i64),
 }
 
-/// Creates a znode. The operation and the kind together determine the encoding.
+/// A transaction that creates a znode. Its encoding depends on both the operation code and the `kind` field.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateTxn<'a> {
     /// Full path, sequence number included.
@@ -325,7 +325,7 @@ impl<'a> TxnRecord<'a> {
             TxnDigest::LEN.. => Some(TxnDigest { version: reader.i32()?, tree: reader.i64()?.cast_unsigned() }),
             _ => None,
         };
-        // Digest version 0 means no digest. It only pads records that have trailing data (see `session_key`).
+        // Digest version 0 means "no digest". Such a digest is only padding before an appended key (`session_key`).
         Ok(Self { header, txn, digest: digest.filter(|digest| digest.version != 0) })
     }
 

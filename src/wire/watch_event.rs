@@ -7,7 +7,7 @@ use crate::ids::Zxid;
 
 /// The type of a watch event (Apache's `Watcher.Event.EventType`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[repr(i8)] // Keeps a tree change at 32 bytes. The wire format has four bytes.
+#[repr(i8)] // One byte in memory keeps `tree::Change` at 32 bytes. On the wire the type takes four bytes.
 pub enum EventType {
     /// Only the connection's state changed.
     None = -1,

@@ -6,8 +6,8 @@
 //! - `base` is the zxid just before the first record, so the ring has everything after `base`.
 //! - `last_processed` is the tree's zxid: the last record, or the start of a later epoch.
 //!
-//! A correct history has no gaps. A gap empties the ring, so that a DIFF never passes it on (ZOOKEEPER-4925,
-//! ZOOKEEPER-4352).
+//! A correct history has no gaps. If a new record does not directly follow the last one, the ring is emptied, so that
+//! no DIFF can pass the gap on to a learner (ZOOKEEPER-4925, ZOOKEEPER-4352).
 
 use std::collections::VecDeque;
 
@@ -25,8 +25,8 @@ pub struct HistoryOptions {
     pub count_max: usize,
     /// Number of records kept even if they exceed `bytes_max` (Apache keeps 500 of any size).
     pub count_min: usize,
-    /// Bytes of records sent at a time during catch-up. A learner that lacks no more than this switches to live
-    /// traffic.
+    /// How many bytes of records the leader sends at a time to a learner that is catching up. Once the remaining
+    /// records fit into one such piece, the learner switches to live traffic.
     pub piece_bytes: usize,
 }
 

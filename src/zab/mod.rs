@@ -18,20 +18,22 @@
 //! |---|---|
 //! | LEADERINFO (leader) | acceptedEpoch is saved |
 //! | the leader's own vote in NEWLEADER's quorum | currentEpoch is saved |
-//! | the leader's own ack of a proposal | its log has it: `durable` |
+//! | the leader's own ack of a proposal | the proposal is durable in the leader's log (reported with `durable`) |
 //! | ACKEPOCH (learner) | acceptedEpoch is saved |
 //! | ACK of NEWLEADER (learner) | its history is durable, *then* currentEpoch is saved (ZOOKEEPER-4646, 4643, 3911) |
-//! | ACK of a proposal (learner) | its log has it, and NEWLEADER was acknowledged before (ZOOKEEPER-4685) |
+//! | ACK of a proposal (learner) | the proposal is durable in its log, and NEWLEADER is acknowledged (ZOOKEEPER-4685) |
 //!
 //! # State after an interrupted synchronization
 //!
-//! Each durable step of a learner leaves a prefix of some leader's history (ZOOKEEPER-3642, ZOOKEEPER-5094). A DIFF
-//! appends committed records in order. TRUNC is one durable step that completes before any append. A snapshot is built
-//! beside the old state and replaces it atomically. So after [`LearnerAction::Abandon`], at any point:
+//! After each durable step, a learner's disk holds a prefix of some leader's history (ZOOKEEPER-3642, ZOOKEEPER-5094).
+//! A DIFF appends committed records in order. TRUNC is one durable step that completes before any append. A snapshot is
+//! built beside the old state and replaces it atomically. So [`LearnerAction::Abandon`] may come at any point, and
+//! these rules then apply:
 //! - The caller discards a partly received snapshot.
 //! - The caller waits for a pending truncation or installation, then uses the state on disk.
 //! - Appended records stay. The last durable one is the last zxid for the next term.
-//! - The tree includes every `Commit`. If a later `Truncate` goes below that, the caller rebuilds the state from disk.
+//! - The tree keeps every record that a `Commit` applied. If a later `Truncate` removes such a record, the caller
+//!   rebuilds the tree from disk.
 //!
 //! Records arrive in order. So a log that has a record of some epoch also has that epoch's *initial history*: all the
 //! records that its leader started with. The epoch of the last record may therefore safely exceed the saved
@@ -139,8 +141,8 @@ pub struct Options {
     pub last_seen: Option<Arc<Membership>>,
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds: how long a leader without a quorum keeps waiting although its
-    /// voters have started a new election. `None` means until initLimit ends.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. After this time, a leader that still has no quorum steps down
+    /// as soon as it sees one of its voters in a new election. With `None` it waits until initLimit ends.
     pub max_time_to_wait_for_epoch_ms: Option<u64>,
     /// How long an elected leader waits for a quorum to report their accepted epochs, in milliseconds, capped at
     /// initLimit. The servers that voted for it normally connect at once. If they do not, their votes were stale and
@@ -164,7 +166,8 @@ pub struct Options {
     pub history: HistoryId,
     /// For a learner: its data was restored from a snapshot file, and it has not had a leader since.
     pub is_newly_restored: bool,
-    /// For a leader: whether other servers may already know the history id. If not, the id was just generated.
+    /// For a leader: true if its history id existed before this term, so that other servers may know it. False if the
+    /// id was just generated.
     pub is_named: bool,
     /// Whether this server's history certainly has all writes that it has acknowledged. If not, a leader must not count
     /// this learner towards the quorum that establishes its epoch.
@@ -250,10 +253,11 @@ impl Options {
         })
     }
 
-    /// The greater of `epoch` and the epoch of the newest configuration's version, which is a zxid. The configuration's
-    /// epoch can be greater if the data was wiped or restored but the configuration files were kept. A leader with a
-    /// lower epoch would give every reconfiguration an older version than the present one, and members would ignore it.
-    /// A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is ignored.
+    /// The greater of `epoch` and the epoch in the newest configuration's version (a version is a zxid). The
+    /// configuration's epoch can be greater if the data was wiped or restored but the configuration files were kept. A
+    /// leader with a lower epoch would give every reconfiguration an older version than the present one, and members
+    /// would ignore those reconfigurations. A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from
+    /// this ensemble, and is ignored.
     fn epoch_of_configuration(&self, epoch: Epoch) -> Epoch {
         let made_in = Zxid(self.newest().version.max(0)).epoch();
         if made_in.is_in_reach_of(epoch) { made_in.max(epoch) } else { epoch }

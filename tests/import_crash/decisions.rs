@@ -111,7 +111,7 @@ fn a_check_fails_if_only_the_empty_first_snapshot_is_left() {
 
 #[test]
 fn the_operator_chooses_between_diverged_folders() {
-    // Apache has run later, but from an old backup.
+    // Apache ran after this server but started from an old backup, so its newer data has fewer transactions.
     let (ours, theirs) = (Apache::through(8), Apache::written_at(5, 1_800_000_000_000));
     for (choice, expected) in [("zoo-1", ours.state), ("version-2", theirs.state)] {
         let site = Site::standalone("data");

@@ -46,7 +46,8 @@ fn first_start() {
     interrupt_start("first start", Site::standalone("log").put(&apache), apache.state);
 }
 
-/// For a moment neither the old nor the new `zoo-1` exists. That must not be mistaken for a lost folder.
+/// A second import replaces the existing `zoo-1` folder, and for a moment neither the old nor the new one exists. After
+/// a power cut at that moment, the server must not conclude that its folder was lost.
 #[test]
 fn second_takeover() {
     let (site, later) = (Site::standalone("data"), Apache::through(8));

@@ -40,7 +40,7 @@ pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 pub(crate) struct State {
     pub(crate) zxid: Zxid,
     pub(crate) digest: u64,
-    /// The accepted epoch, the current epoch, and whether the history is in doubt.
+    /// The accepted epoch, the current epoch, and whether the history is in doubt (may lack acknowledged writes).
     pub(crate) epochs: (u32, u32, bool),
 }
 
@@ -116,7 +116,8 @@ pub(crate) fn small_segments() -> DurableTreeOptions {
     options
 }
 
-/// Prefers memory if 2 GiB are free. The tests start hundreds of servers, and do not need real syncs.
+/// Creates a temporary folder, in `/dev/shm` if 2 GiB are free there. That is faster: the tests start hundreds of
+/// servers, and do not need real syncs.
 fn temporary_folder() -> TempDir {
     let size = Command::new("df").args(["--output=avail", "/dev/shm"]).output().expect("df runs").stdout;
     let free_kib: Option<u64> = String::from_utf8_lossy(&size).lines().last().and_then(|line| line.trim().parse().ok());
@@ -251,7 +252,7 @@ impl Site {
         let options = ring::Options { snapshot_folder: Some(self.path("data/zoo-1")), ..ring::Options::default() };
         let folder = self.path(self.log_dir).join("zoo-1");
         let state = State::of(&mut Ring::open(&folder, &options).expect("opened"));
-        // A child that another test has just forked may still share the locks.
+        // Remove the lock files: a child that another test has just forked may have inherited our locks.
         for folder in [folder, self.path("data/zoo-1")] {
             let _ = fs::remove_file(folder.join(ring::LOCK_FILE));
         }

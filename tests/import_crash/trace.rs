@@ -1,8 +1,9 @@
 //! Stops the real binary at every system call of its main thread, and records the folders that a power cut could leave.
 //!
-//! Each folder or file that has changed since its last `fsync` is either current or reverted, in all combinations. The
-//! storage layer's files in `zoo-1` are always current, because it syncs through io_uring, which ptrace cannot see. The
-//! test on the simulated disk covers their lost and torn writes.
+//! A power cut may keep or lose the changes made to a file or folder since its last `fsync`. One image is recorded for
+//! every combination of kept and lost changes. The storage layer's files in `zoo-1` always keep their changes, because
+//! that layer syncs through io_uring, which ptrace cannot see. The test on the simulated disk covers their lost and
+//! torn writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -16,7 +17,7 @@ use std::process::Command;
 /// Length and first bytes of each file, and `None` for each folder.
 pub(crate) type Image = BTreeMap<PathBuf, Option<(u64, Vec<u8>)>>;
 
-/// The test data is shorter than this. The rest of a segment is zeros.
+/// An image holds only this many bytes of each file. The test data is shorter, and the rest of a log segment is zeros.
 const CONTENT_MAX: u64 = 32 << 10;
 
 #[derive(Clone, PartialEq)]
@@ -25,12 +26,12 @@ enum Node {
     File(u64, Vec<u8>),
 }
 
-/// The maps are keyed by inode number.
+/// The current and the last synced state of every file and folder, keyed by inode number.
 #[derive(Default)]
 struct Model {
     current: BTreeMap<u64, Node>,
     synced: BTreeMap<u64, Node>,
-    /// Prevents the reuse of inode numbers.
+    /// Keeps every file open, so that the file system cannot reuse its inode number.
     open: BTreeMap<u64, File>,
 }
 

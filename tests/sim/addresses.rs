@@ -1,6 +1,6 @@
-//! A server can connect only to servers whose addresses it knows. The production [`PeerView`] holds these, in runs with
-//! real configuration files ([`crate::folder`]). Any other server gets votes only over a connection that already
-//! exists.
+//! Models which peers a server can reach. A server can open a connection only to a peer whose address it knows. In runs
+//! with real configuration files ([`crate::folder`]), the production [`PeerView`] holds these addresses. A server can
+//! send votes to any other peer only over a connection that already exists.
 
 use std::sync::Arc;
 

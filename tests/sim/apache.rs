@@ -1,9 +1,11 @@
-//! What Apache's servers do differently: they refuse long records, and their leaders send other configurations.
+//! Models two ways in which Apache's servers differ from ours. They refuse long records, and their leaders may send a
+//! configuration with NEWLEADER that ours never would.
 //!
-//! Our leader chooses an epoch beyond its configuration's version, and never sends an uncommitted configuration with
-//! NEWLEADER. Apache's leader does neither. So each run also lets a real replica and log core join a scripted Apache
-//! leader, whose data may have been wiped without its configuration files. The member must activate NEWLEADER's
-//! configuration, unless the leader has only proposed it in this term.
+//! Our leader chooses an epoch above that of its configuration's version, and never sends an uncommitted configuration
+//! with NEWLEADER. Apache's leader guarantees neither. So in each run, a member with the real replica and log core also
+//! joins a scripted Apache leader. That leader's data may have been wiped while its configuration files were kept. The
+//! member must activate the configuration in NEWLEADER, unless it is an uncommitted proposal of the leader's current
+//! term.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -161,7 +163,7 @@ pub fn join_leader(world: &World) -> Result<(), String> {
     let is_of_this_term = start.0 > old.version && random.one_in(2);
     let version = match Zxid(old.version + 1 + random.below(9) as i64) {
         _ if is_of_this_term => Zxid(start.0 + 1),
-        // Avoid the new epoch: this version would name a transaction that the leader has not proposed yet.
+        // Skip the leader's new epoch: a version in it would be the zxid of a transaction not yet proposed.
         version if version.epoch() == start.epoch() => Zxid::new(Epoch(start.epoch().0 + 1), 1),
         version => version,
     };

@@ -82,15 +82,17 @@ pub struct Client {
     pub timeout_ms: i32,
     asked_ms: i32,
     last_zxid: Zxid,
-    /// The last zxid exactly as the server reported it. The client sends it when it reconnects.
+    /// The newest zxid in any reply header, unchanged. The client sends it when it reconnects. (`last_zxid` differs at
+    /// the start of an epoch, where it names the last transaction before that epoch.)
     newest_said: Zxid,
     next_xid: i32,
     pending: VecDeque<Pending>,
     /// Calls in flight, by xid. A multi has several calls.
     calls: BTreeMap<i32, Vec<Call>>,
-    /// Reads must not show an older zxid.
+    /// The lowest zxid that a read may show.
     floor: Zxid,
-    /// The start time of this connection's last answered sync. Later reads must not show an older state.
+    /// When the last answered `sync` on this connection was sent. Later reads must show a state at least as new as the
+    /// state at that time.
     synced_since: Option<u64>,
     data_watches: BTreeMap<String, Zxid>,
     child_watches: BTreeMap<String, Zxid>,
@@ -566,7 +568,7 @@ impl Client {
         let mut header = ReplyHeader::decode(&mut reader).map_err(|error| error.to_string())?;
         self.newest_said = self.newest_said.max(header.zxid);
         if header.zxid.0 > 0 && header.zxid.counter() == 0 {
-            // The start of an epoch has the state of the last transaction before it.
+            // A zxid with counter 0 is no transaction. It stands for the state after the last transaction before it.
             header.zxid = sight.ledger.last_before(header.zxid);
         }
         if header.xid == Xid::NOTIFICATION {
@@ -765,10 +767,10 @@ impl Client {
             OpCode::PING | OpCode::ADD_WATCH | OpCode::SET_WATCHES2 | OpCode::CLOSE_SESSION => return Ok(()),
             _ => {}
         }
-        // A write.
+        // All remaining operations are writes.
         let calls = self.calls.remove(&header.xid.0);
         if err == ErrorCode::SYSTEM_ERROR {
-            // The disk is full.
+            // In the simulator, this error means that the write was rejected because the disk is full.
             return sight.ledger.refused(self.session, header.xid.0);
         }
         let Some(entry) = sight.ledger.find(zxid) else { return Err(format!("{zxid} is answered and not committed")) };

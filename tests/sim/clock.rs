@@ -12,7 +12,7 @@ pub struct Clock {
 
 impl Clock {
     pub fn instant(&self, now: u64) -> Instant {
-        // Never near zero, like a clock that has run since boot.
+        // Add an offset, so that the value is never near zero, like a real clock that has run since boot.
         Instant((1_000_000_000 + now as i64 + now as i64 * self.rate_ppm / 1_000_000) as u64)
     }
 

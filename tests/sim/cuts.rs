@@ -1,5 +1,6 @@
-//! Interrupts reconfigurations at every step. Also defines the initial configurations: an ensemble that grows from a
-//! few members, and configuration files that outlived their data.
+//! Interrupts reconfigurations at every step. Also defines the configurations that a run starts with. These cover two
+//! special cases: an ensemble that grows from a few members, and old configuration files that were kept when the data
+//! was wiped.
 //!
 //! A starting server knows its ensemble only from its files (see [`crate::files`]). In runs with
 //! [`Plan::cuts_reconfigurations`], processes often crash while a configuration is proposed, saved, acknowledged,
@@ -43,7 +44,7 @@ fn membership(plan: &Plan, servers: impl Iterator<Item = usize>, version: Option
     Membership::parse_text(&text).expect("a membership of this form")
 }
 
-/// The version of files that outlived their data.
+/// A random version for configuration files that were kept when the server's data was wiped.
 pub fn old_version(random: &mut Random) -> Zxid {
     Zxid::new(Epoch(1 + random.below(6) as u32), random.below(9) as u32)
 }
@@ -53,15 +54,15 @@ impl World {
     pub fn files(&self, server: usize) -> Configurations {
         match &self.servers[server].configurations {
             None => (Arc::new(own_membership(&self.plan, server)), None),
-            // A `.next` that is not newer may be left behind.
+            // Ignore a leftover `.next` file whose version is not newer than the committed one.
             Some((committed, next)) => {
                 (committed.clone(), next.clone().filter(|next| next.version > committed.version))
             }
         }
     }
 
-    /// Called when a server's configurations change. Sometimes crashes that server, others or all within their next
-    /// steps.
+    /// Called when a server's configurations change. Sometimes schedules a crash of that server a few steps later. Some
+    /// or all of the other servers may crash too.
     pub fn may_cut_reconfiguration(&mut self, server: usize) {
         let is_spared = self.plan.grows_from_one && self.servers[server].standing() != Some(Standing::Leading);
         if !self.plan.cuts_reconfigurations || !self.is_faulty || is_spared || !self.cuts.one_in(3) {
@@ -100,15 +101,16 @@ impl World {
         }
     }
 
-    /// Chooses the servers that must make progress without the others. The set is minimal, but has a quorum of the
-    /// committed configuration and of every configuration in its servers' files.
+    /// Chooses a minimal set of servers that must be able to make progress without the others. The set contains a
+    /// quorum of the committed configuration. It also contains a quorum of every configuration that one of its servers
+    /// has in its files.
     pub fn sufficient_servers(&self) -> Vec<usize> {
         let mut random = Random::new(self.plan.seed ^ 0x5aff);
         let mut servers: Vec<usize> = (0..self.servers.len()).collect();
         let mut candidates = servers.clone();
         while !candidates.is_empty() {
             let is_voter = |server: &usize| self.ledger.configuration().is_participant(server_id(*server));
-            // Drop voters first, so that the quorum needs the observer.
+            // Drop voters first, so that the remaining quorum depends on the observer that is being promoted.
             let voter = candidates.iter().position(is_voter).filter(|_| self.plan.stops_at_promotion);
             let candidate = candidates.remove(voter.unwrap_or_else(|| random.index(candidates.len())));
             let others: Vec<usize> = servers.iter().copied().filter(|server| *server != candidate).collect();

@@ -219,7 +219,7 @@ impl World {
     /// Schedules the notification that the data queued for a learner has been sent.
     pub fn tell_when_sent(&mut self, server: usize, link: LinkId) {
         let life = self.servers[server].life;
-        // Queued data waits until the pending part of the log has been sent.
+        // While a part of the log is waiting to be read for this link, the queued data cannot be sent yet.
         if self.process(server).is_some_and(|process| !process.reading.contains(&link)) {
             let delay = self.random.below(self.plan.link_lag + 1);
             self.at(delay, Due::Sent { server, life, link });
@@ -274,8 +274,8 @@ impl World {
         }
     }
 
-    /// A stranger connects to the quorum port and poses as a member that has promised a later epoch, often the highest
-    /// possible.
+    /// Connects a stranger, which is no member, to the leader's quorum port. It poses as a member that has accepted a
+    /// later epoch, often the highest possible one.
     fn stranger_calls(&mut self, leader: usize) {
         let mut random = Random::new(self.plan.seed ^ self.now);
         let member = server_id((leader + 1 + random.index(self.servers.len() - 1)) % self.servers.len());

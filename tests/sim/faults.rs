@@ -1,8 +1,9 @@
 //! Injects faults into the servers, and heals them.
 //!
-//! The fault model has two limits. A disk is corrupted only while the other servers hold every committed transaction.
-//! And fewer than a quorum of servers lose their disks until those servers have recovered their history. Each of them
-//! stays down until no leader waits for its answer.
+//! The fault model has two limits. First, a disk is corrupted only while the other servers hold every committed
+//! transaction. Second, the servers that have lost their disk and not yet recovered their history never form a quorum.
+//! A server that has lost its disk also stays down until no leader can still rely on an answer that it gave before the
+//! loss.
 
 use zoo_server::storage::is_beside_snapshots;
 use zoo_server::storage::sim_disk::SimDisk;
@@ -133,7 +134,8 @@ impl World {
         }
     }
 
-    /// If a server has refused its leader, checks that the refusal was justified and has the operator discard its data.
+    /// If a server has refused to follow its leader, checks that the refusal was justified. The simulated operator then
+    /// discards that server's data.
     pub fn ask_operator(&mut self, server: usize) {
         let has_refused = self.servers[server].process.as_ref().is_some_and(|process| process.replica.has_refused());
         if !has_refused || std::mem::replace(&mut self.servers[server].is_refusing, true) {
@@ -163,7 +165,8 @@ impl World {
         self.crash(server, Crash::PowerCut);
     }
 
-    /// Wipes a disk, provided that all voters once had a history and fewer than a quorum have lost it since.
+    /// Wipes a server's disk, if two conditions hold. Every voter has served clients before, and the voters that have
+    /// lost their history, including this one, remain a minority.
     fn lose_disk(&mut self, wipe: &Wipe) {
         let voters = &self.servers[..self.plan.participants];
         let wiped = 1 + voters.iter().filter(|server| server.is_in_doubt).count();
@@ -192,7 +195,8 @@ impl World {
     }
 
     /// Replaces the log of a stopped server with its backup, if the backup is older than the newest snapshot. The
-    /// server then starts from that snapshot, with its history in doubt.
+    /// server then starts from that snapshot. Its history is in doubt, which means that it may lack writes that it has
+    /// acknowledged.
     fn restore_log(&mut self, server: usize) -> bool {
         let own = &mut self.servers[server];
         let Some((last, mut files)) = own.log_copy.take() else { return false };
@@ -209,7 +213,7 @@ impl World {
         true
     }
 
-    /// Records whether a server has served, and whether its history is in doubt.
+    /// Records whether a server has served clients, and whether its history is in doubt (may lack acknowledged writes).
     pub fn note_history(&mut self, server: usize) {
         let own = &mut self.servers[server];
         own.has_served |= own.is_serving();
@@ -221,7 +225,7 @@ impl World {
     /// Whether a server has a history that lets it vote, now or after its next start.
     pub fn has_history(&self, server: usize) -> bool {
         let own = &self.servers[server];
-        // The next start may detect the corruption.
+        // A server with a corrupted file does not count: its next start may detect the damage and lead to a wipe.
         own.has_served && !own.is_in_doubt && !own.is_rotten
     }
 

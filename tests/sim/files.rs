@@ -14,15 +14,16 @@ use crate::plan::Sabotage;
 use crate::random::Random;
 use crate::world::World;
 
-/// How long a folder rejects writes, or accepts them.
+/// Time is divided into periods of this many microseconds. In each period, a server's folder either rejects all writes
+/// or accepts them.
 const REFUSING: u64 = 2_000_000;
 
 /// The content of the files: the committed configuration, and a newer proposed one.
 pub type Configurations = (Arc<Membership>, Option<Arc<Membership>>);
 
 impl World {
-    /// Whether a server's files are unwritable at present. Uses a separate generator, so that kept seeds are otherwise
-    /// unchanged.
+    /// Whether a server's files are unwritable at present. Uses its own random generator, so that the regression seeds
+    /// in `kept.rs` keep their other random draws.
     fn refuses_files(&self, server: usize) -> bool {
         let window = self.now / REFUSING;
         let mut random = Random::new(self.plan.seed ^ 0xf17e5 ^ (server as u64) << 32 ^ window << 40);
@@ -71,11 +72,11 @@ impl World {
         let has_saved = |server: &usize| {
             let own = &self.servers[*server];
             let is_saved = own.configurations.as_ref().is_some_and(|(held, _)| held.version >= version);
-            // A server that crashed right after the commit is excused, like one that follows the next leader.
+            // Also count a server that is down or has just restarted: it may have crashed before it could save.
             is_saved || own.process.is_none() || own.life > 1 && self.now < own.down_since + 5_000_000
         };
         let servers: Vec<usize> = (0..self.servers.len()).filter(has_saved).collect();
-        // If the reconfiguration removed the leader, a member cannot learn what the others have saved.
+        // Skip the check if the leader was removed: a member cannot learn what the others have saved.
         let leader = self.leaders.get(&Zxid(version).epoch());
         let stays = leader.is_some_and(|(leader, _)| membership.is_participant(server_id(*leader)));
         if stays && !Ledger::is_quorum(membership, servers.iter().copied()) {

@@ -52,7 +52,8 @@ impl Folder {
         config.server_options(&start).ensemble.ok_or_else(|| "it would run standalone".to_owned())
     }
 
-    /// Loads the files without the comments in the committed configuration, which Apache's server does not write.
+    /// Loads the files as if Apache's server had written them, that is, without the comment lines in the file of the
+    /// committed configuration.
     fn load_without_comments(&self, committed: &Membership) -> Result<EnsembleOptions, String> {
         let file = self.0.path().join(format!("zoo.cfg.dynamic.{:x}", committed.version));
         let Ok(text) = fs::read_to_string(&file) else { return self.load() };
@@ -71,7 +72,7 @@ impl World {
             return None;
         }
         let (committed, next) = self.files(server);
-        // A proposal that only gives the operator's configuration a version is ignored.
+        // Ignore a proposal that changes no member and only gives the hand-written configuration its first version.
         let next = next.filter(|next| committed.version != 0 || Membership::is_reconfiguration(next.version));
         let own = &mut self.servers[server];
         if let Some((_, proposed)) = &mut own.configurations {

@@ -1,5 +1,5 @@
-//! Checks the connections of sessions. A client that gets a response assumes that it still holds its session and its
-//! locks. So:
+//! Checks that a connection stops getting responses once its session has ended or moved. A client that gets a response
+//! assumes that it still holds its session and its locks. The rules are:
 //!
 //! - two ticks after a quorum has applied the end of a session, none of its connections gets a successful response any
 //!   more;
@@ -7,8 +7,8 @@
 //! - within half a tick of applying the end of a session, a member closes all current and former connections of that
 //!   session. Otherwise an idle client would keep assuming that it holds its locks.
 //!
-//! The time at which the server sends the answer counts. The bounds also hold for a server that was suspended, that lags,
-//! or that is cut off together with its leader.
+//! The rules apply to the time at which the server sends a response, not the time at which it arrives. They also hold
+//! for a server that was suspended, that lags, or that is cut off together with its leader.
 
 use std::collections::BTreeMap;
 
@@ -142,7 +142,7 @@ impl World {
     /// Checks the connections that a shard has open at the end of a turn.
     pub fn judge_open(&mut self, server: usize, shard: usize) {
         let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
-        // After a pause, a shard may handle its clients before it learns that a session has ended.
+        // Skip a shard with unread messages: after a pause, it may not know yet that a session has ended.
         let Some(process) = self.process(server).filter(|process| process.shard_inboxes[shard].is_empty()) else {
             return;
         };

@@ -1,11 +1,13 @@
-//! Disks that hang in a write or in a sync, and the production code that reports them (`zoo_server::server::disk_watch`).
-//! The calls mirror `src/server/log_thread.rs` and `src/server/replica_shell`. The checks:
+//! Makes disks hang in a write or in a sync, and tests the production code that counts slow disk operations
+//! (`zoo_server::server::disk_watch`). The calls mirror `src/server/log_thread.rs` and `src/server/replica_shell`. The
+//! checks are:
 //!
-//! - a slow write of the log is counted no later than its end, whichever of its phases was slow;
-//! - it is counted at the first tick after the threshold, even if it still hangs;
+//! - a slow append to the log is counted by the time it completes, whether its write or its sync was slow;
+//! - an append that still hangs is counted at the first tick after it exceeds the threshold;
 //! - nothing is counted while the disk is fast.
 //!
-//! Operations that overlap may count once. So the checks look at stalls: periods in which the disk is never idle.
+//! The server may count several overlapping slow operations as one. The checks therefore look at stalls instead of
+//! single operations. A stall is a period in which the disk is never idle.
 
 use std::time::Duration;
 
@@ -17,10 +19,10 @@ use zoo_server::time::Instant;
 
 use crate::random::Random;
 
-/// `fsync.warningthresholdms`. It is half a tick, as with the defaults.
+/// The value of `fsync.warningthresholdms`. It is half a tick, the same ratio as in the default configuration.
 const THRESHOLD: Duration = Duration::from_millis(100);
 
-/// The server compares whole milliseconds.
+/// The tolerance of the checks. It is needed because the server compares durations in whole milliseconds.
 const ROUNDING: Duration = Duration::from_millis(1);
 
 struct Stall {
@@ -31,7 +33,7 @@ struct Stall {
 /// A write of the log that is in flight.
 struct Append {
     since: Instant,
-    /// Which phase takes the time.
+    /// True if the write itself is slow, and false if the sync after it is slow.
     is_slow_in_write: bool,
 }
 

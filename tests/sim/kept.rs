@@ -1,9 +1,12 @@
-//! Seeds that have found a bug. Every test run starts with them.
+//! Seeds that have found a bug. Every test run starts with them. The comment after each seed describes the bug or where
+//! it was. The prefixes "Checker:" and "Simulator:" mark bugs in the test code, not in the server.
 //!
-//! A seed keeps its plan: servers, clients and kinds of faults. Its order of events changes whenever the servers send
-//! different messages. So a kept seed does not replace a regression test for the bug.
+//! A seed always gives the same plan: the same servers, clients and kinds of faults. But its order of events changes
+//! whenever a code change makes the servers send different messages. The seed may then no longer trigger its bug, so it
+//! does not replace a regression test.
 
-/// These seeds are older than second handles, restored logs, growth from one server and session keys, and run without them.
+/// These seeds were found before the simulator had four features, and run without them: second handles of a session
+/// (doubles), logs restored from a backup, growth from one server, and session keys.
 const EARLY: &[u64] = &[
     1,       // The queues in which a learner's clients wait.
     10,      // The same.
@@ -24,10 +27,10 @@ const EARLY: &[u64] = &[
     1319,    // A learner activated an uncommitted configuration.
     2127,    // Checker: a new member received more records than is usual between two snapshots.
     2571,    // The same.
-    4128,    // A wiped disk forgot a promise.
+    4128,    // A server whose disk was wiped forgot the epoch that it had accepted.
     10361,   // Checker: a member received a snapshot at the start of an epoch without writes.
     16980,   // There was no disk space for the leader's snapshot.
-    17375,   // A single member had promised a later epoch.
+    17375,   // A single member had accepted a later epoch.
     29054,   // A request came late over a connection that its client had left.
     122282,  // Checker: a reconfiguration needed servers that had just gone down.
     196353,  // A client returned to a learner while its old request waited for disk space at the leader.

@@ -7,7 +7,8 @@
 //! - every server that shows a later state has the same bytes at the same zxid, and no extra transactions in between;
 //! - its changes match the model ([`Model`]), and every server's tree and digest equal the model's at the same zxid.
 //!
-//! The bytes come from the log batches on their way to the disk, and from the log itself after a restart.
+//! The ledger learns the bytes of each record from the batches that a server hands to its log. After a restart, it
+//! reads them from the recovered log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -56,8 +57,8 @@ pub struct Truth {
     pub installing: Option<Zxid>,
     /// The records that make up the last snapshot sent by a leader.
     pub sent: Vec<Logged>,
-    /// The records of the lost disk, kept until the server has a state again. Those that it acknowledged may still be
-    /// committed.
+    /// The records of a disk that was wiped, kept until the server has data again. A record that the server
+    /// acknowledged before the loss may still be committed on the strength of that acknowledgement.
     lost: Vec<Logged>,
 }
 
@@ -154,7 +155,7 @@ pub struct Ledger {
     pub entries: Vec<Entry>,
     pub model: Model,
     by_request: BTreeMap<(SessionId, i32), Zxid>,
-    /// For each request in flight: the newest zxid that any client had been answered with when the request was sent.
+    /// For each request in flight: the newest zxid in any response to a write, at the time when the request was sent.
     floors: BTreeMap<(SessionId, i32), Zxid>,
     /// Requests that were answered as not executed.
     refused: BTreeSet<(SessionId, i32)>,
@@ -165,7 +166,7 @@ pub struct Ledger {
     /// Whether to check that each commit is on the disks of a quorum.
     pub checks_quorum: bool,
     pub handles: Handles,
-    /// Ends of sessions whose records do not list the ephemerals.
+    /// The number of `closeSession` records that have no list of ephemeral paths.
     pub long_ends: u64,
     shown_count: u64,
     /// The versions of the reconfigurations that clients have just seen succeed.
@@ -217,9 +218,9 @@ impl Ledger {
         self.configurations.get(&version)
     }
 
-    /// Checks that the newest committed reconfiguration has taken effect. A newer one may be active without a record: a
-    /// power cut can lose the record but keep the file. The next leader then completes the reconfiguration in its
-    /// files, as in Apache.
+    /// Checks that the newest committed reconfiguration has taken effect. An even newer configuration may be active
+    /// although the log has no record of it. This happens when a power cut loses the log record but keeps the
+    /// configuration file. The next leader then completes that reconfiguration from its files, as in Apache.
     pub fn has_taken_effect(&self) -> Verdict {
         match self.reconfigured {
             Some(zxid) if !self.configurations.contains_key(&zxid.0) => {
@@ -334,7 +335,7 @@ impl Ledger {
     pub fn shown(&mut self, server: usize, view: &View) -> Verdict {
         let truth = &self.truths[server];
         let zxid = match view.zxid() {
-            // The start of an epoch has the state of the last transaction before it.
+            // A zxid with counter 0 is no transaction. It stands for the state after the last transaction before it.
             zxid if zxid.counter() == 0 => {
                 let end = truth.records.partition_point(|record| record.zxid <= zxid);
                 truth.records[..end].last().map_or(Zxid::ZERO, |record| record.zxid)
@@ -391,7 +392,7 @@ impl Ledger {
         if self.shown_count.is_multiple_of(64) { self.compare_tree(server, view) } else { Ok(()) }
     }
 
-    /// A server has shown the state of this zxid.
+    /// Records that a server has made the state at this zxid visible to clients.
     pub fn applied(&mut self, server: usize, zxid: Zxid, now: u64) {
         let (_, membership) = self.configurations.last_key_value().expect("there is the first");
         let is_quorum = |servers: &[usize]| Self::is_quorum(membership, servers.iter().copied());
@@ -468,7 +469,7 @@ impl Ledger {
             if let Some(before) = self.by_request.get(&request) {
                 return Err(format!("{zxid} and {before} are the same request {} of {}", request.1, request.0));
             }
-            // A double uses separate xids. Its request may have been rejected before the client reconnected.
+            // Successful requests must commit in xid order. A double has its own xid range, which is left out here.
             let newest = self.by_request.range((request.0, 0)..(request.0, FIRST_XID)).next_back();
             if let Some(((_, cxid), before)) = newest.filter(|((_, cxid), _)| *cxid > request.1)
                 && err == ErrorCode::OK

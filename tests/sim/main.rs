@@ -8,9 +8,9 @@
 //! ended or moved sessions get no responses. A session may have several connections at once ([`double`]). [`run`] first
 //! checks safety under faults. It then heals a quorum, and checks progress and that all servers reach the same state.
 //!
-//! Some runs also execute decisions of the server's I/O layer: the configuration files ([`folder`]), the [`addresses`]
-//! of peers, the reports of disks that hang ([`hangs`]), and back-pressure ([`probe`]). [`apache`] stands in for
-//! Apache's servers.
+//! Some runs also use production code from the server's I/O layer. That code handles the configuration files
+//! ([`folder`]), the [`addresses`] of peers, the reports of disks that hang ([`hangs`]), and back-pressure ([`probe`]).
+//! [`apache`] stands in for Apache's servers.
 //!
 //! ```text
 //! cargo test --release --test sim                                     2,000 seeds
@@ -107,8 +107,8 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn every_sabotage_is_found_out() {
     let mut missed = Vec::new();
-    // Run with all checkers, then only with those that see what clients see. These need a crash to detect data missing
-    // on disk.
+    // Run with all checkers, then without the check of the disks. The remaining checkers see only what clients see, so
+    // they notice data missing on a disk only after a crash.
     for checks_disks in [true, false] {
         for sabotage in Sabotage::ALL {
             let plan = |seed| Plan { checks_disks, ..Plan::of(seed, Some(sabotage)) };

@@ -1,4 +1,5 @@
-//! The simulated network: streams between two endpoints, and election votes. A new vote overwrites the previous one.
+//! The simulated network. It carries byte streams between two endpoints, and election votes. A new vote from one server
+//! to another replaces the previous one, even if that has not been delivered yet.
 //!
 //! Fault model:
 //! - A message has a random delay. A stream's bytes keep their order, but are split at arbitrary points. Client streams

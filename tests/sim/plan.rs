@@ -111,7 +111,8 @@ pub enum Probe {
     ReadsSlowly,
     /// It blocks until it has sent all its requests, and only then reads. That must not deadlock.
     SendsFirst,
-    /// Its session expires, and the message that closes its connection is lost. Its next ping must close it.
+    /// The client's session expires, and the replica's message that tells the shard to close the connection is lost.
+    /// The server must close the connection at the client's next ping.
     MissesClose,
 }
 
@@ -122,8 +123,9 @@ pub struct Grown {
     pub records: u32,
 }
 
-/// The worst case of a lost disk. Another server was down earlier, so it lacks the last writes. When it meets the wiped
-/// server, the servers that have those writes are down.
+/// The worst case of a lost disk. One server (`lagging`) is down before the loss, so it misses the last writes. Another
+/// server (`server`) then loses its disk. When these two meet in an election, a server that still has those writes
+/// (`absent`) is down.
 #[derive(Clone, Copy, Debug)]
 pub struct Wipe {
     /// When the disk is lost.
@@ -167,8 +169,8 @@ impl Backlog {
     }
 }
 
-/// How long a machine stays off after its disk was replaced: three times `initLimit`. A leader may rely on the server's
-/// earlier answer for that long while it waits for others.
+/// How long a machine stays off after its disk was replaced: three times `initLimit`. A new leader that is still
+/// waiting for a quorum may rely that long on an answer that the server gave before it lost its disk.
 pub const WIPED_FOR: u64 = 6_000_000;
 
 /// See the module documentation. Times are in microseconds.
@@ -215,7 +217,8 @@ pub struct Plan {
     pub epoch_txns_max: u32,
     /// Ephemerals that one transaction deletes when a session ends.
     pub ending_step: usize,
-    /// All disks hold one transaction of the first epoch when the run begins, with this counter; `None`: they are empty.
+    /// If set, every disk starts the run with one transaction, whose zxid has epoch 1 and this counter. If `None`, the
+    /// disks start empty.
     pub past: Option<u32>,
     /// One server ran standalone before the run, and has transactions from that time. The servers start seconds apart.
     pub grown: Option<Grown>,
@@ -224,7 +227,7 @@ pub struct Plan {
     pub backlog: Option<Backlog>,
     /// Clients reconfigure the ensemble: servers leave and join, with a vote or without.
     pub reconfigures: bool,
-    /// Configuration files are temporarily unwritable, in one of this many periods.
+    /// If set to n, a server's configuration files are unwritable in one of every n time periods, on average.
     pub files_refuse: Option<u64>,
     /// Servers often crash in the middle of a reconfiguration, which may replace the whole member list.
     pub cuts_reconfigurations: bool,
@@ -251,8 +254,8 @@ pub struct Plan {
     pub has_hangs: bool,
     /// Ephemerals have such long names that a few of them exceed the longest record that Apache's servers accept.
     pub has_long_names: bool,
-    /// The additional time that every installation of a snapshot takes. If there is any, it exceeds `initLimit`, and
-    /// all servers must join while clients write.
+    /// The additional time that every installation of a snapshot takes. It is either 0 or longer than `initLimit`. In
+    /// the second case, the run checks that all servers still manage to join while clients write.
     pub install_time: u64,
     pub probe: Option<Probe>,
     pub sabotage: Option<Sabotage>,
@@ -330,7 +333,7 @@ impl Plan {
             finalize_wait_ms: random.between(20, 200),
             force_snapshot_sync: random.one_in(20),
             epoch_txns_max: {
-                // A separate generator, so that kept seeds are otherwise unchanged.
+                // Use a separate generator, so that the seeds in `kept.rs` keep their other random draws.
                 let mut random = Random::new(seed ^ 0xe90c);
                 if random.one_in(8) { random.between(30, 400) as u32 } else { u32::MAX }
             },
@@ -409,7 +412,7 @@ impl Plan {
         if random.one_in(2) && self.has_long_names {
             self.ending_step = 1000;
         }
-        // Frequent changes of the leader could interrupt every installation.
+        // Slow installations need a stable leader: frequent leader changes could interrupt every one of them.
         let has_long_terms = self.epoch_txns_max == u32::MAX && !self.force_snapshot_sync;
         let install_time = random.between(2_500_000, 4_000_000);
         if random.one_in(24) && self.is_ensemble() && has_long_terms {

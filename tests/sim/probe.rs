@@ -2,9 +2,9 @@
 //! the checks can be strict. See [`Probe`] for the behaviors.
 //!
 //! The client runs on its server's machine, so its connection has socket buffers but no delay. The production
-//! [`BackPressure`] decides when the shard reads from the socket, in the order of `src/server/shard/serve.rs`. Unlike
-//! the real shard, this one gets no heartbeat from a socket that accepts more responses: a real socket may accept them
-//! only after a long time.
+//! [`BackPressure`] decides when the shard reads from the socket, with the calls in the same order as in
+//! `src/server/shard/serve.rs`. There is one difference. The real shard counts it as a heartbeat when a full socket
+//! accepts responses again. The simulated shard does not, because a real socket may take a long time to accept more.
 
 use std::collections::VecDeque;
 
@@ -28,7 +28,8 @@ pub const STREAM: StreamId = StreamId::MAX;
 /// Each byte counts as this many, so that a few small frames reach the limits of the real server.
 const SCALE: usize = 8 << 10;
 
-/// The capacity of the socket buffers for requests. A blocking client waits while more is unread.
+/// The capacity of the socket buffers for requests. A blocking client waits while the server has more than this many
+/// bytes left to read.
 const SOCKET_BYTES: usize = 2 << 20;
 
 /// The most requests that fit into the 8 MiB that the server reads ahead.
@@ -37,7 +38,7 @@ const READ_AHEAD_REQUESTS: u64 = 55;
 /// The time between two turns of the client and of its connection's task.
 const TURN: u64 = 50_000;
 
-/// Two session timeouts. The long one exceeds the worst delays of a healthy network.
+/// The two session timeouts that probes use. The longer one exceeds the worst delays of a healthy network.
 const TIMEOUT: u64 = 2_000_000;
 const TIMEOUT_SHORT: u64 = 400_000;
 
@@ -151,7 +152,7 @@ impl World {
 
     fn read_slowly(&mut self, requests: u64) -> Result<(), Stop> {
         self.connection().request_many(requests);
-        // Longer than the timeout plus the tick by which an expiry may be late.
+        // Read nothing for longer than the session timeout plus one tick, since an expiry may be a tick late.
         for _ in 0..4 {
             self.probe_waits(TIMEOUT / 3, |_| false)?;
             self.connection().ping();

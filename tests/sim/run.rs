@@ -18,11 +18,12 @@ use crate::world::{Figures, World};
 const PROGRESS_WITHIN: u64 = 60_000_000;
 /// The number of writes that every client must complete in that time.
 const PROGRESS_WRITES: u64 = 3;
-/// The number of writes if some disks are full. It exceeds the space that their logs have reserved.
+/// The number of writes that every client must complete if some disks are full. These writes need more space than the
+/// logs on those disks have reserved.
 const PROGRESS_WRITES_FULL: u64 = 60;
 
-/// The allowed log length, in snapshot intervals. Several snapshots in a row may fail because a leader steps down or a
-/// disk is full.
+/// The most records that a server may log without a snapshot, as a multiple of the snapshot interval. It is above 1
+/// because several snapshots in a row may fail when a leader steps down or a disk is full.
 const LOGS_MAX: u64 = 3;
 const LOGS_BESIDES: u64 = 60;
 
@@ -88,7 +89,7 @@ fn phases(world: &mut World) {
     let is_member = |server: &usize| world.ledger.configuration().is_participant(server_id(*server));
     let mut quorum: Vec<usize> = (0..world.servers.len()).filter(is_member).collect();
     let majority = quorum.len() / 2 + 1;
-    // Servers whose history is in doubt may run too, but do not count.
+    // Servers that may have lost writes can run too, but only those with a valid history count for the quorum.
     let healthy = |world: &World, quorum: &[usize]| quorum.iter().filter(|server| world.has_history(**server)).count();
     if world.random.one_in(2) && world.is_agreed() {
         while healthy(world, &quorum) > majority {
@@ -100,7 +101,7 @@ fn phases(world: &mut World) {
     if world.plan.cuts_reconfigurations && !needs_all {
         quorum = world.sufficient_servers();
     } else if !world.is_agreed() || needs_all {
-        // Servers without a valid history need all others, or a leader that was elected without them. A server that
+        // Heal all servers. One without a valid history needs all the others, or a leader elected without it. One that
         // does not know the active configuration may need former members.
         quorum = (0..world.servers.len()).collect();
     }
@@ -144,9 +145,9 @@ fn phases(world: &mut World) {
     world.check(apache::join_leader(world));
 }
 
-/// Whether more servers are needed, for a configuration that was committed meanwhile (seed 823332) or for a proposed
-/// one. A client may have requested it just before the other servers went down. Commits and elections then need a
-/// quorum of both configurations (seed 122282).
+/// Whether `servers` are no longer enough to make progress, because of a reconfiguration. A client may have requested
+/// one just before the other servers went down. If it was committed, the new configuration may need other servers (seed
+/// 823332). If it is only proposed, commits and elections need a quorum of both configurations (seed 122282).
 fn asks_for_more(world: &World, servers: &[usize]) -> bool {
     !world.is_enough(servers)
 }
@@ -188,8 +189,8 @@ fn must_join(world: &mut World) {
     if world.violation.is_some() || world.plan.install_time == 0 {
         return;
     }
-    // A learner catches up only if the leader's history holds the writes of one round trip. A real history has 64 MiB,
-    // but a simulated one may have a single record (seed 5428).
+    // Speed up the links: a learner catches up only if the leader's in-memory history holds the writes of one round
+    // trip. A real history has 64 MiB, but a simulated one may have a single record (seed 5428).
     world.plan.link_lag = world.plan.link_lag.min(5_000);
     if !world.run_until(PROGRESS_WITHIN, |world| world.servers.iter().all(Server::is_serving)) {
         let standings: Vec<_> = world.servers.iter().map(Server::standing).collect();
@@ -232,7 +233,7 @@ fn must_agree(world: &mut World) {
         // Every server must take snapshots. Otherwise its log could never be purged, and recovery would take ever
         // longer.
         let (logged, usual) = (process.logged_since_snapshot, world.plan.snapshot_txns_max);
-        // A new member receives the leader's history all at once, and takes a snapshot only at the next write.
+        // Allow extra records: a new member logs the leader's history at once, and snapshots only at the next write.
         let besides = LOGS_BESIDES + world.plan.history_max as u64;
         let version = process.shards[0].version.clone();
         if logged > LOGS_MAX * usual + besides {

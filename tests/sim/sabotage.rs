@@ -11,7 +11,8 @@
 //!   [`crate::files`]).
 //! - a wiped server votes: every empty server is told that it is new.
 //! - a forgotten origin: a formerly standalone server is told that its data is from the first epoch.
-//!   All servers also get the same history id, because different ids would reveal the origin.
+//!   All servers also get the same history id. Different ids would let that server notice that its data is not the
+//!   leader's.
 
 use zoo_server::ids::Zxid;
 use zoo_server::replica::event::{Event, LinkId, Reloaded};

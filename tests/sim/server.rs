@@ -52,9 +52,10 @@ use crate::random::Random;
 use crate::shard::Shard;
 use crate::world::{Due, STEPS_AT_ONCE_MAX, World};
 
-/// The replica reserves this much log space for closing sessions. Segments here are far smaller, so the simulator adds
-/// this amount to the space that it reports. A record that does not fit waits in the log core; closing a session could
-/// do no better.
+/// The replica reserves this much log space for creating and closing sessions. Simulated segments are far smaller, so
+/// the reserve would leave no space for other writes. The simulator therefore adds this amount to the space that it
+/// reports to the replica. A record that then does not fit simply waits in the log core, as a session's record would
+/// have to.
 pub const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
 /// How a process ends.
@@ -83,7 +84,8 @@ pub struct Server {
     pub is_starting: bool,
     /// The server has served clients at least once.
     pub has_served: bool,
-    /// The server is empty, or was empty and has not proven its history since.
+    /// The server may lack writes that it has acknowledged: its disk is empty, or was empty and the server has not yet
+    /// confirmed its history with the ensemble.
     pub is_in_doubt: bool,
     /// The server is not started before this time.
     pub back_at: u64,
@@ -146,7 +148,7 @@ pub struct Process {
     next_tick: Instant,
     /// When the replica's timer fires next.
     timer_at: Option<Instant>,
-    /// For [`Sabotage::EpochBeforeHistory`].
+    /// The batches that [`Sabotage::EpochBeforeHistory`] has reported as durable but not yet written.
     pub withheld: Vec<Batch>,
     /// `None` only while the log is reloaded after a truncation.
     core: Option<LogCore>,
@@ -172,13 +174,14 @@ pub struct Process {
     pub is_full: bool,
     /// Whether the disk has ever been full. The process then no longer keeps history for learners.
     pub was_full: bool,
-    /// The unconfirmed writes of currentEpoch. The next field is the last saved value.
+    /// The writes of currentEpoch that the disk has not yet confirmed. The next field, `current`, is the last saved
+    /// value.
     saving: VecDeque<Option<Epoch>>,
     current: Option<Epoch>,
-    /// Only in runs with real configuration files.
+    /// The production code's store for configuration files. `None` unless the run has real files.
     pub config_store: Option<Arc<dyn ConfigStore>>,
     pub addresses: Option<Addresses>,
-    /// Only in runs whose disks hang.
+    /// The state of the simulated disk hangs. `None` unless the run has them.
     hangs: Option<Hangs>,
     /// The additional time that the next disk operation takes, because it belongs to an installation.
     install_time: u64,
@@ -403,7 +406,7 @@ impl World {
             index.checked_sub(1).map_or(base, |index| records[index].zxid)
         });
         let log_id = self.random.next();
-        // Also syncs the recovered records, so a start that fails here guarantees nothing (seed 316441).
+        // `open` syncs the recovered records. Until it succeeds, they do not count as durable (seed 316441).
         let core = LogCore::open(disk, self.storage_options(), &recovered.log, log_id)?;
         let is_rotten = std::mem::take(&mut self.servers[server].is_rotten);
         let verdict = self.ledger.recovered(server, base, records, is_rotten);
@@ -436,7 +439,7 @@ impl World {
             return Ok((core, Replica::new(options, pipeline, now)));
         }
         let records = recovered.history;
-        // The history starts after the predecessor of its first record, or at the snapshot if the log is empty.
+        // The history's base is the zxid before its first record, or the snapshot's zxid if it has no records.
         let base = match records.first() {
             None => zxid,
             Some((first, _)) => before_first.unwrap_or(Zxid(first.0 - 1)),
@@ -766,7 +769,7 @@ impl World {
                 if let Some(process) = &mut self.servers[server].process {
                     process.install_time = self.plan.install_time;
                 }
-                // The kept seeds depend on the number of draws.
+                // The value is unused, but without this draw the seeds in `kept.rs` would give different runs.
                 self.random.next();
             }
             Command::Snapshot(_) | Command::Keep(_) | Command::Tick | Command::Close => {}
@@ -861,7 +864,7 @@ impl World {
             }
             let Some(process) = self.process(server) else { return };
             let core = process.core.as_mut().expect(CORE);
-            // With the time, the core also paces its background work.
+            // Only runs with hangs tell the core the time, because that also makes it pace its background work.
             if process.hangs.is_some() {
                 core.tell_time(now);
             }

@@ -117,7 +117,8 @@ pub struct Shard {
     pub held: VecDeque<(StreamId, Vec<u8>)>,
 }
 
-/// As `State::first_lease`.
+/// A shard's initial lease after a role change, as in the real `State::first_lease`. It starts out expired on a leader
+/// or learner, and never expires in the other roles.
 const fn first_lease(standing: Standing) -> Instant {
     match standing {
         Standing::Leading | Standing::Following | Standing::Observing => Instant(0),
@@ -342,7 +343,7 @@ impl Shard {
         match &reply.kind {
             ReplyKind::Opened { session, timeout_ms, password } => self.opened(id, *session, *timeout_ms, *password),
             ReplyKind::Refused => self.refused(id),
-            // A close that ends a request must happen, or the client would match later responses to that request.
+            // Even the sabotage closes a connection with pending requests, or the client would mismatch responses.
             ReplyKind::Close if self.is_deaf && self.is_idle(id) => {}
             ReplyKind::Close => match self.connection(id).filter(|connection| connection.close == Close::WillBeLost) {
                 Some(connection) => connection.close = Close::WasLost,
@@ -468,7 +469,8 @@ impl Shard {
         }
     }
 
-    /// On a serving member: the connections that have a session, or had one before it moved.
+    /// The connections that have a session, or had one before it moved. Empty unless the server is leading, following
+    /// or observing.
     pub fn sessions(&self) -> impl Iterator<Item = (StreamId, SessionId)> {
         let is_member = matches!(self.standing, Standing::Leading | Standing::Following | Standing::Observing);
         let open = self.connections.values().filter(move |connection| {

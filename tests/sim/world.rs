@@ -345,8 +345,9 @@ impl World {
         self.queue.insert((self.now + delay, self.moment), due);
     }
 
-    /// Sets the end of a server's pause. If that shortens the pause, the postponed events move, too. Otherwise the
-    /// process would handle new events while its timers are still suspended (seed 40719).
+    /// Sets the time at which a server's pause ends. If that shortens the pause, the events that were postponed to the
+    /// old end move to the new one. Otherwise the process would handle new events while its timers are still suspended
+    /// (seed 40719).
     pub fn pause_until(&mut self, server: usize, until: u64) {
         let before = std::mem::replace(&mut self.servers[server].paused_until, until);
         if until < before {
@@ -463,7 +464,7 @@ impl World {
             let delay = self.latency();
             return self.at(delay, Due::Closed { stream, side });
         }
-        // Sabotages can only tamper with whole packets.
+        // Do not split the bytes in a run with a sabotage, because a sabotage can only alter whole packets.
         let is_cut =
             self.plan.sabotage.is_none() && !own.ends.iter().any(|end| matches!(end, End::Client(_) | End::Double(_)));
         let mut rest = &bytes[..];

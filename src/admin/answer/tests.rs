@@ -286,7 +286,8 @@ fn mntr() {
     assert!(text.contains("zk_last_client_response_size\t-1\n"), "before the first answer, as in Apache");
 }
 
-/// The `mntr` keys of a standalone Apache server (3.8 and 3.9). Each family of summaries is represented by one member.
+/// The `mntr` keys of a standalone Apache server (3.8 and 3.9). Where Apache has a series of similar summaries, the
+/// list includes only one of them.
 const APACHES: &str = include_str!("apache_mntr_keys.txt");
 
 #[test]
@@ -294,7 +295,7 @@ fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    // Apache lacks the three prefixes. The fsync count is in its admin server, but not in its `mntr` after 3.4.
+    // Apache has no keys with these three prefixes. Since 3.5, it reports the fsync count only in its admin server.
     let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_fsync_threshold_exceed_count"];
     let strangers: Vec<_> = answer(Word::Mntr, &status)
         .lines()

@@ -18,7 +18,7 @@ pub(super) fn families(status: &Status, role: Option<Mode>, start: &Checkpoint) 
         metrics.extend(catalog::of_role(status));
     }
     if role == Some(Mode::Follower) {
-        // Apache's follower exports this gauge, although its `mntr` shows it only on an observer master.
+        // Apache exports this gauge to Prometheus on every follower. Its `mntr` has it only on an observer master.
         metrics.push(Metric::gauge("synced_observers", 0));
     }
     metrics.into_iter().map(|metric| family(metric, start)).collect()

@@ -15,7 +15,8 @@ use crate::time::WallTime;
 /// without this limit it could create any number of series.
 const LEARNERS_MAX: usize = 64;
 
-/// The counters of `mntr` that Apache's provider lacks, each with its name here and its help text.
+/// The counters that appear in `mntr` but not in Apache's Prometheus output. Each entry holds the counter, its `zoo_*`
+/// name and its help text.
 const COUNTERS: &[(Counter, &str, &str)] = &[
     (Counter::SlowSyncs, "zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms."),
     (Counter::AuditWritten, "zoo_audit_written_total", "Records written to the audit log."),

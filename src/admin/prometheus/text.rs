@@ -1,5 +1,5 @@
-//! Prometheus's text format 0.0.4, in the style of Apache's provider: each number has a point, and a comma follows each
-//! label.
+//! Prometheus's text format 0.0.4, in the style of Apache's provider: each number has a decimal point, and a comma
+//! follows each label.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
@@ -98,7 +98,7 @@ impl fmt::Display for Number {
     }
 }
 
-/// The value of a label.
+/// Prints a label's value with backslashes, quotes and newlines escaped.
 struct Escaped<'a>(&'a str);
 
 impl fmt::Display for Escaped<'_> {

@@ -280,7 +280,7 @@ impl LoadArgs {
         }
     }
 
-    /// The options for the result file.
+    /// Returns the options of this run as JSON, to be recorded in the result file.
     pub(super) fn to_json(&self) -> Value {
         json!({
             "hosts": self.hosts,

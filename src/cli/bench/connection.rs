@@ -115,7 +115,8 @@ pub(super) struct Connection {
     pub(super) input: Vec<u8>,
     output: Vec<u8>,
     written: usize,
-    /// The outstanding requests, in a ring buffer. The low bits of the counters `sent` and `answered` are its indexes.
+    /// The outstanding requests, in a ring buffer. The counters `sent` and `answered`, modulo the buffer's length, give
+    /// the indexes of the next free slot and of the oldest request.
     slots: Box<[Slot]>,
     /// Maximum number of slots in use.
     outstanding_max: u64,
@@ -128,7 +129,7 @@ pub(super) struct Connection {
     pub(super) timeout_ms: u32,
     /// The time of the last write to the socket.
     pub(super) written_at: u64,
-    /// Start of the connect latency measurement.
+    /// The time from which the latency of opening the session is measured.
     pub(super) open_since: u64,
     /// At a fixed rate: `owed` counts the requests that are due but unsent, and `made` counts those that were sent.
     pub(super) owed: u64,

@@ -52,7 +52,8 @@ pub(super) struct Keys {
 enum Kind {
     Uniform,
     Zipfian(Zipf),
-    /// The next key and the stride. The stride partitions the keys among the threads.
+    /// Keys in order. Each thread starts at a different key and advances by `step`, so that the keys are divided among
+    /// the threads.
     Sequential {
         next: u32,
         step: u32,

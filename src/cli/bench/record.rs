@@ -153,7 +153,8 @@ impl Recorder {
         }
     }
 
-    /// Continues a run whose earlier parts have already measured `measured` nanoseconds.
+    /// Makes this recorder continue a run that is measured in several parts. `measured` is the total duration of the
+    /// earlier parts, in nanoseconds.
     #[must_use]
     pub(super) const fn after(mut self, measured: u64) -> Self {
         self.before = measured;
@@ -189,8 +190,8 @@ impl Recorder {
         }
     }
 
-    /// Records a response that arrived after the measurement window, for a request due before its end. It counts toward
-    /// latency but not throughput.
+    /// Records a late response: the request was due before the measurement window ended, but the response arrived
+    /// afterwards. The response counts toward latency but not toward throughput.
     pub(super) fn answer_behind_the_end(&mut self, slot: Slot, now: u64) {
         if slot.since < self.until && self.until != u64::MAX {
             self.op(slot.op).total.saturating_record(now.saturating_sub(slot.since));

@@ -67,7 +67,8 @@ impl Layout {
     }
 }
 
-/// Builds a create request. `place` selects the placeholder (0 or 1) whose number is written into the znode's data.
+/// Builds the template of a create request. A request has two numbers, and `place` (0 or 1) selects the one that is
+/// written into the znode's data.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
@@ -178,7 +179,7 @@ impl Requests {
     }
 
     fn check_children(&self, body: &[u8]) -> Result<(), &'static str> {
-        // Each name is a letter and the digits of a number.
+        // Each child's name consists of one letter followed by `DIGITS` digits.
         let names_len = 4 + self.children as usize * (4 + 1 + DIGITS);
         if body.len() != names_len + Stat::LEN || i32_at(body, 0) as u32 != self.children {
             return Err("wrong children for this key");
@@ -251,7 +252,7 @@ impl Work for Requests {
                     if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
                 let slot = Slot { since, key: connection.counter, op };
                 connection.push(template, &[connection.number, connection.counter], slot);
-                // Use a new znode name after each delete. When the counter wraps, the first znode is long gone.
+                // Use a new znode name after each delete. Wrapping is safe: the earlier znodes are deleted by then.
                 if connection.step == 1 {
                     connection.counter = (connection.counter + 1) % NUMBER_MAX;
                 }
@@ -281,7 +282,7 @@ impl Work for Requests {
     }
 
     fn lost(&mut self, connection: &mut Connection) {
-        // The ephemeral may survive if the session is resumed, so continue with a new name.
+        // If the session is resumed, its last ephemeral znode may still exist, so continue with a new name.
         if self.workload == Workload::Ephemeral {
             connection.step = 0;
             connection.counter = (connection.counter + 1) % NUMBER_MAX;
@@ -303,7 +304,7 @@ pub(super) struct Deletes<'a> {
 }
 
 impl<'a> Deletes<'a> {
-    /// A thread's share of the numbers below `count`.
+    /// Creates one thread's share of the deletes. The znodes are numbered `0..count` and divided among the threads.
     pub(super) const fn new(template: &'a Template, count: u32, thread: u32, threads: u32) -> Self {
         Self { template, next: thread, step: threads, count }
     }

@@ -527,7 +527,7 @@ impl<'a> Runner<'a> {
         }
         if args.workload.wants_parents() && made.has_scratch {
             if args.workload == Workload::Ephemeral {
-                // Some ephemerals may be left, which would block deleting their parents. Close their sessions.
+                // Remaining ephemeral znodes would block deleting their parents. Closing the sessions deletes them.
                 self.close_sessions()?;
                 self.all(u64::MAX, true, |_| Opening)?;
             }

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::tls::{Connector, Session};
 
-/// Maximum number of bytes to encrypt ahead of the socket writes.
+/// Maximum number of bytes that one `write` call encrypts. This bounds the encrypted data that waits for the socket.
 const SEAL_LEN_MAX: usize = 64 << 10;
 
 /// TLS for the connections to some servers.

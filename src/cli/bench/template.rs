@@ -106,7 +106,7 @@ impl Pattern {
         self.len
     }
 
-    /// Returns the data with placeholder `place`.
+    /// Returns the znode data for a request template, with placeholder `place` (0 or 1) instead of the key's number.
     pub(super) fn with_place(&self, place: usize) -> Vec<u8> {
         let mut data = Vec::with_capacity(self.len);
         if self.len >= DIGITS {

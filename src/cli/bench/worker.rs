@@ -34,8 +34,8 @@ const RETRY: u64 = 100_000_000;
 /// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// A timeout in nanoseconds. It limits the wait for the responses after the last request, and the time that the worker
-/// runs without any open connection.
+/// The time, in nanoseconds, after which the worker gives up. This applies in two cases: the worker waits for responses
+/// after its last request, or none of its connections is open.
 const PATIENCE: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
@@ -86,7 +86,7 @@ pub(super) trait Work {
         false
     }
 
-    /// The operation under which unsent requests are recorded.
+    /// The operation type under which the statistics record requests that were due but never sent.
     fn op(&self) -> Op {
         Op::Get
     }
@@ -186,7 +186,7 @@ pub(super) struct Worker {
     /// At a fixed rate the connections take turns. This holds the index of the connection whose request is due next,
     /// and the number of times that all connections have had their turn.
     turn: (usize, u64),
-    /// When a connection was last open.
+    /// The most recent time at which at least one connection was open.
     open_at: u64,
     /// When data was last received from a server.
     heard_at: u64,
@@ -285,7 +285,7 @@ impl Worker {
                 self.look_after(work, plan, record, now)?;
             }
         }
-        // Record the requests that were due but never sent. A workload that has completed has none.
+        // Record the requests that were due but never sent. Skip this if the workload had no requests left to send.
         if let Some(pace) = plan.pace.as_ref().filter(|_| !work.is_done()) {
             self.count_never_made(work.op(), pace, plan.until.min(now), record);
         }
@@ -315,7 +315,7 @@ impl Worker {
             let (at, round) = self.turn;
             let connection = &mut self.connections[at];
             connection.owed += 1;
-            // The connections become due in turn, so any entry after a full round would be a duplicate.
+            // Connections become due in round-robin order, so once `due` has all of them, more would be duplicates.
             if due.len() < self.connections.len() {
                 due.push(at);
             }
@@ -395,7 +395,7 @@ impl Worker {
                         connection.made += 1;
                         record.made_late(now.saturating_sub(since), now);
                     }
-                    // Stop issuing requests, except in churn workloads: they finish each started session.
+                    // The run is ending, so send no new requests. Only churn workloads go on, to finish each session.
                     None if !self.issuing && !W::CHURNS => break,
                     None => {
                         if !work.next(connection, now) {
@@ -543,7 +543,7 @@ impl Worker {
                 After::First => is_first_waiting = true,
                 After::Go => {}
             }
-            // A short read means that the socket is empty. Read again only to get a pending EOF or error.
+            // A short read means that the socket is drained. Stop, unless the poller has reported an EOF or an error.
             if len < self.buffer.len() && !has_ended {
                 return Ok((now, is_first_waiting));
             }
@@ -726,7 +726,7 @@ impl<W: Work> Turn<'_, '_, W> {
     fn session(&mut self, frame: &[u8]) -> Result<(), Lost> {
         if !self.connection.session_granted(frame).map_err(Lost::Protocol)? {
             self.record.faults.sessions_lost += 1;
-            // The session has expired. The server now closes the connection, and the next one opens a new session.
+            // The session has expired, so the server will close this connection. Reconnecting opens a new session.
             return Ok(());
         }
         if W::CHURNS {

@@ -18,8 +18,8 @@ use super::{ensemble, print, quota};
 use crate::client::{AclList, AddWatchMode, CreateMode, Error, ErrorCode, ErrorKind, Op, PendingMulti, WatcherType};
 use crate::tree::ephemeral_type::TTL_MAX_MS;
 
-/// Default number of operations per multi in `deleteall`, and the number of multis in flight (Apache's
-/// `ZKUtil.deleteInBatch`).
+/// `deleteall` sends its deletes in multi requests, like Apache's `ZKUtil.deleteInBatch`. These two constants are the
+/// default number of deletes per multi, and the maximum number of multis in flight.
 const DELETE_BATCH_DEFAULT: usize = 1000;
 const DELETE_BATCHES_IN_FLIGHT_MAX: usize = 10;
 

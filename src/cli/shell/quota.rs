@@ -23,9 +23,9 @@ const KINDS: [(&str, &str, bool); 4] =
 const COUNT: &str = "count";
 const BYTES: &str = "bytes";
 
-/// Usage counts or limits, where -1 means not set. The text form is
-/// `count=4,bytes=5=;byteHardLimit=10;countHardLimit=10`. The extra `=` makes the parser of ZooKeeper 3.4 ignore the
-/// rest.
+/// The contents of a quota znode: either usage counts or limits, where -1 means not set. The text form is
+/// `count=4,bytes=5=;byteHardLimit=10;countHardLimit=10`. The extra `=` after `bytes=5` makes ZooKeeper 3.4 ignore the
+/// rest of the text, which it could not parse.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Track(BTreeMap<String, i64>);
 

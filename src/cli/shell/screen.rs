@@ -16,8 +16,8 @@ use crate::client::Event;
 
 /// The line that the user is typing. A watch event is printed over this line, and the line is then redrawn below it.
 ///
-/// rustyline's `ExternalPrinter` cannot be used: it makes the editor wait for another key even when keys are already
-/// buffered, so pasting hangs.
+/// The shell redraws the line itself instead of using rustyline's `ExternalPrinter`. With that printer, the editor
+/// waits for another key even when keys are already buffered, so pasting text hangs.
 struct Edited {
     prompt: String,
     line: String,

@@ -66,8 +66,8 @@ struct Server {
 
 impl Server {
     fn ask(&self) -> Result<(Port, Health), String> {
-        // The kind of port is unknown, so try `srvr` first. Every client port allows it, and an HTTP server rejects it
-        // at once because of the newline. Trying HTTP first would add a warning to Apache's log on every call.
+        // The port may be a client port or an HTTP port. Try `srvr` first: every client port allows it, and an HTTP
+        // server rejects it at once because of the newline. HTTP sent to a client port would make Apache log a warning.
         let response = self.send("srvr\r\n")?;
         if response.starts_with("HTTP/") {
             return Ok((Port::Admin, self.ask_admin_port()?));

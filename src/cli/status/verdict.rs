@@ -38,7 +38,7 @@ impl Verdict {
         let leader = working().find(|health| health.role == Some(Role::Leader));
         // Prefer the leader's number of voters, because a server outside the quorum may have an old configuration.
         let voters = leader.into_iter().chain(working()).chain(all()).find_map(|health| health.voters);
-        // A member works only while its leader has a quorum, so a single working member proves that a quorum exists.
+        // A member serves only while its leader has a quorum. So one working member means the ensemble is available.
         if working().next().is_none() {
             return Self { level: Level::Unavailable, reason: outage(answers, voters), voters };
         }

@@ -29,8 +29,9 @@ pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes all group and other-user permissions from `folder`, unless those users may read the data in the reference
-/// folder `like`. Does nothing if `like` does not exist.
+/// Restricts the permissions of `folder`, so that it is no more accessible than the reference folder `like`. If the
+/// group cannot read a snapshot or log file in `like`, the group loses all access to `folder`. The same holds for other
+/// users. Does nothing if `like` does not exist.
 pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
     const READ: u32 = 0o444;
@@ -133,9 +134,9 @@ impl Target for NewFolders {
 
 /// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
 ///
-/// Apache must not start from a partial export after a power cut. The order of the renames ensures this, because Apache
-/// refuses to start with a log but no snapshots. With a separate `dataLogDir`, the old snapshots are moved away first,
-/// and the new snapshots are moved into place last.
+/// Apache must not start from a partial export after a power cut. With a separate `dataLogDir`, the old snapshots are
+/// therefore moved away first, and the new snapshots are moved into place last. A power cut in between leaves a log
+/// without snapshots, and Apache refuses to start in that state.
 pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     for folder in folders {
         let own = folder.with_file_name(FOLDER);
@@ -156,7 +157,7 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // Rename before the exchange, or the old data would land in `version-2.new`, which the next export deletes.
+            // Swap from the name `kept`, so that the old data ends up there. The next export deletes `version-2.new`.
             let kept = free_name(place.parent().expect("it is in one"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

@@ -2,15 +2,16 @@
 //!
 //! ```text
 //!  magic 0xfeedfeed  u32      version 1 or 2  u32      number of entries  u32
-//!  entry: kind u32 (1 key, 2 trusted certificate), alias text, made u64
+//!  entry: kind u32 (1 key, 2 trusted certificate), alias text, creation time u64
 //!         key: length u32, EncryptedPrivateKeyInfo, number of certificates u32, certificates
 //!  certificate: type text (version 2 only), length u32, DER
-//!  SHA-1 over the password, "Mighty Aphrodite" and all before
+//!  SHA-1 over the password, the string "Mighty Aphrodite" and all preceding bytes
 //! ```
 //!
-//! A text is a u16 length followed by its bytes. Passwords are encoded as UTF-16. A key is encrypted with a SHA-1
-//! keystream: each block hashes the password and the previous block, starting with a salt. This scheme is weak, so
-//! security depends on the password's strength and the file's permissions.
+//! In this layout, a `text` is a u16 length followed by that many bytes. Passwords are encoded as UTF-16. A key is
+//! encrypted with a SHA-1 keystream. Each block of the keystream is the hash of the password and the previous block;
+//! the first block uses a salt instead. This scheme is weak, so security depends on the password's strength and the
+//! file's permissions.
 
 use rustls::pki_types::CertificateDer;
 use sha1::{Digest, Sha1};

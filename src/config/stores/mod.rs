@@ -82,7 +82,7 @@ pub(super) enum Purpose {
 pub(super) struct Store {
     /// Empty if the store was read as a trust store.
     pub(super) keys: Vec<Identity>,
-    /// Standalone certificates, and the first certificate in each key's chain (Java's `TrustStoreUtil`).
+    /// The certificates that belong to no key, and the first certificate in each key's chain (Java's `TrustStoreUtil`).
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 

@@ -8,9 +8,9 @@
 //! - A quorum has answered, and no answer shows ensemble data: the ensemble is new. The server votes normally, but
 //!   first gives the remaining voters time to answer ([`PATIENCE_WAITS`]). One of them may be a formerly standalone
 //!   server that has all the data and starts late.
-//! - Every voter has answered: the server votes for the best reported candidate, and never for a worse one. If its lost
-//!   writes still exist, one of the others has them.
-//! - A leader exists: the server follows it. Its history counts as complete once it has synchronized with that leader.
+//! - Every voter has answered: the server votes for the best reported candidate, and never for a worse one. If the
+//!   writes that this server lost still exist anywhere, one of those voters has them.
+//! - A leader exists: the server follows it. After synchronization, the server's history counts as complete.
 //!
 //! A non-voter does not listen, because it cannot affect an election. It starts listening if it becomes a voter during
 //! an election, by receiving a newer configuration from another server.
@@ -48,9 +48,9 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
     vote.state != ServerState::Looking || has_history(vote, promised)
 }
 
-/// Whether this vote shows a history that a leader has started. An epoch without transactions does not count as a
-/// history if this server has accepted that epoch too. It only means that the first leader of a new ensemble failed
-/// before writing anything.
+/// Whether this vote shows that the ensemble has a history, written under an elected leader. A vote with an epoch but
+/// no transactions does not count if this server has accepted that epoch too. Such a vote only means that the first
+/// leader of a new ensemble failed before writing anything.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
@@ -152,11 +152,11 @@ impl Election {
             self.listening.as_mut().expect("it listens").vote_at = due;
             return;
         }
-        // Data from a standalone server also counts here, so that its owner wins against empty servers.
+        // A formerly standalone server's data also counts here, so that such a server wins against empty ones.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;
-        // Commit to the best reported candidate only if it beats this server's own history.
+        // If the best reported candidate beats this server's own history, never vote for a worse candidate.
         let own = self.initial().rank();
         self.pledge = best.filter(|best| best.rank() > own);
         self.begin_round(now);

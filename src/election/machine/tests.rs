@@ -141,8 +141,8 @@ fn a_later_round_in_the_wait_that_brings_nothing_better_is_answered_after_it() {
     assert_eq!(sent(&mut election), [(1, Leading, 2, 1), (3, Leading, 2, 1)]);
 }
 
-/// A peer that reconnects receives the last message again. That must not be a vote from the previous election. A peer
-/// that has lost its data could otherwise adopt a candidate that does not lead.
+/// After a reconnect, a peer is sent this server's last message again. That message must be the election's outcome, not
+/// an earlier vote. Otherwise a peer that has lost its data could adopt a candidate that does not lead.
 #[test]
 fn all_are_told_the_outcome() {
     let mut election = started(Options::new(ServerId(3), plain(3, 0)));
@@ -342,7 +342,7 @@ fn weight_0_cannot_be_elected() {
     let mut election = started(options(2, members(text)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 900, 1));
     assert_eq!(election.vote().leader, ServerId(2));
-    // Server 3's vote has no weight either: servers 2 and 3 hold half of the weight, and 1 and 2 hold all of it.
+    // Server 3's vote adds no weight. Servers 2 and 3 together hold only half of the weight, which is not a quorum.
     election.handle(at(1), ServerId(3), &says(Looking, 2, 5, 1));
     assert_eq!(election.timer(), Some(at(200)));
     election.handle(at(1), ServerId(1), &says(Looking, 2, 5, 1));
@@ -717,8 +717,8 @@ fn both_configurations_decide_while_one_is_proposed() {
     assert!(is_decided(&mut election));
 }
 
-/// An ensemble grows from one member to two. The second needs the first to find a candidate, and the first needs the
-/// second's vote.
+/// An ensemble grows from one member to two. Server 2 has no candidate until it receives server 1's vote, and server 1
+/// has no quorum until it receives server 2's vote.
 fn growing(my_id: i64) -> Election {
     let (one, two) =
         ("server.1=h1:2888:3888\nversion=100000000", "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nversion=100000002");
@@ -770,7 +770,8 @@ fn a_joining_server_takes_the_first_candidate_even_of_an_earlier_round() {
     assert_eq!(sent(&mut election), [(1, Looking, 1, 2)]);
 }
 
-/// The leader that proposed the configuration failed before logging the record, but this server has logged it.
+/// The leader proposed the reconfiguration that adds this server, and failed before logging the record itself. This
+/// server has logged the record, so its history is the longest.
 #[test]
 fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);
@@ -957,8 +958,8 @@ fn an_observer_without_data_counts_the_votes_of_others() {
     assert_eq!(outcome(&mut election), Some((2, Observing)));
 }
 
-/// A server can have the best history although it is marked as possibly incomplete. This happens if it crashed after
-/// receiving the leader's state, but before clearing the mark.
+/// A server can have the best history although its data is marked as possibly incomplete. This happens if the server
+/// crashed after receiving the leader's state, but before clearing that mark.
 #[test]
 fn a_server_in_doubt_votes_for_itself_if_it_has_the_best_history() {
     let mut election = Election::new(options(1, plain(3, 0)));

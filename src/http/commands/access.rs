@@ -30,8 +30,8 @@ pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
 /// Checks that the client may read or replace the whole tree, regardless of the ACLs in it. Returns the recorder
 /// for the command's audit lines.
 ///
-/// Unlike Apache, this check ignores permissions granted to `world:anyone`. The default ACL of `/` grants all of them,
-/// so Apache accepts any password until that ACL is changed.
+/// Unlike Apache, this check ignores permissions granted to `world:anyone`. The default ACL of `/` grants all
+/// permissions to `world:anyone`, so Apache accepts any password until that ACL is changed.
 pub(super) async fn authorize(
     context: &Context,
     peer: &Peer,
@@ -51,7 +51,7 @@ pub(super) async fn authorize(
         let root = tree.znode("/").map(|root| tree.acl(root.acl_id()));
         let is_allowed = match access {
             Access::RootAcl => root.is_some_and(|root| acl::grants_all_by_name(root, &identities, &options)),
-            // The super user passes even if the command is disabled. The command's handler then reports that.
+            // The super user passes even if the command is disabled. The handler then replies that it is disabled.
             Access::SuperUser | Access::Nobody => identities.iter().any(|id| id.scheme == "super"),
         };
         if is_allowed { Ok(()) } else { Err(Refusal::NotAuthorized) }
@@ -67,8 +67,8 @@ pub(super) async fn authorize(
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.
 ///
 /// The schemes `ip` and `x509` identify the connection and need no secret. Both are rejected for a request from a
-/// proxy, because all users of the proxy would get its identity. `ip` is also rejected if the `Host` header is unknown,
-/// because the request may then come from a page that uses DNS rebinding.
+/// proxy, because all users of the proxy would get the proxy's identity. `ip` is also rejected if the `Host` header
+/// does not name this server. Such a request may come from an attacker's web page that uses DNS rebinding.
 fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
     let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoCredentials)?;
     let words: Vec<_> = header.as_bytes().split(|&byte| byte == b' ').collect();

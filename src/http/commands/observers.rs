@@ -1,4 +1,5 @@
-//! Resets the packet counts of observers. The leader's counts only grow, so a reset records their current values.
+//! Resets the packet counts of observers. The leader's own counters are never cleared. Instead, a reset saves their
+//! current values, and later responses subtract the saved values.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -73,7 +73,7 @@ fn body(context: &Context, command: Command, observation: Observation) -> String
         Command::Watches => report::watches(status),
         Command::WatchesByPath => report::watches_by_path(status),
         Command::ZabState => report::zab_state(status, options.client_address.as_ref()),
-        // These commands have no output fields. The two resets already happened while the status was collected.
+        // These commands have no output fields. The two reset commands took effect while the status was collected.
         Command::Ruok | Command::ConnectionStatReset | Command::StatReset => Fields::new(),
         Command::Restore | Command::SetTraceMask | Command::Snapshot => panic!("{command:?} has its own handler"),
     })

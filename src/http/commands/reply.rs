@@ -69,7 +69,8 @@ impl From<Unavailable> for Refusal {
     }
 }
 
-/// Fails if the command needs a leader and the member has none. As in Apache, `leaderServes` does not matter.
+/// Fails if the command needs a leader and the member has none. As in Apache, a leader with `leaderServes=no` still
+/// runs the command.
 pub(super) fn check_serving(command: Command, observation: &Observation) -> Result<()> {
     if command.needs_serving() && observation.standing == Standing::Looking { Err(Refusal::NotServing) } else { Ok(()) }
 }

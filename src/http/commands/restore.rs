@@ -48,7 +48,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     audit.invoked();
     let (sender, pieces) = mpsc::channel(PIECES_MAX);
     let shared = context.clone();
-    // The worker also records the outcome, because it continues if the client disconnects after the upload.
+    // The worker records the outcome itself, because this handler is dropped if the client disconnects.
     let worker = spawn_blocking(move || {
         let _permit = permit;
         let result = restorer.restore(current, &mut Upload { pieces, piece: Bytes::new() });
@@ -69,9 +69,9 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     })
 }
 
-/// Sends the body to the worker, and then `None` if it is complete.
+/// Sends the chunks of the request body to the worker thread. A final `None` marks the body as complete.
 async fn forward(mut body: Incoming, sender: mpsc::Sender<Option<Bytes>>, idle_timeout: Duration) {
-    // Keep reading after the worker has rejected the file. Otherwise the client gets a reset instead of the error.
+    // Keep reading even if the worker has rejected the file, or the client gets a TCP reset instead of the error.
     loop {
         match timeout(idle_timeout, body.frame()).await {
             Ok(Some(Ok(frame))) => drop(sender.send(Some(frame.into_data().unwrap_or_default())).await),

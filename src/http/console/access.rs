@@ -1,8 +1,8 @@
 //! Decides whether a browser may use the tree, and with which identities.
 //!
-//! The console must not bypass the rules of the client ports. A browser gets access only if a ZooKeeper client could
-//! connect to a client port from the same address, with the same use of TLS and the same certificate. The browser then
-//! gets the identities that this client would have, and `enforce.auth` applies.
+//! The console must not bypass the rules of the client ports. It therefore treats a browser like a ZooKeeper client
+//! with the same address, the same use of TLS and the same certificate. The browser gets access only if that client
+//! could connect to a client port. It then gets the identities that the client would have, and `enforce.auth` applies.
 
 use std::net::IpAddr;
 
@@ -105,13 +105,14 @@ fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> R
     if !options.policy.may_browse {
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
-    // The host check needs the server's names from a status sample. If none exists, report why, not `UNKNOWN_HOST`.
+    // The host check needs a status sample. If there is none, fail with the real cause instead of `UNKNOWN_HOST`.
     lock(&context.console.history).latest()?;
     origin::check(context, request.headers())?;
     admit(options, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))
 }
 
-/// Applies the rules of the client ports. A proxy's address and certificate say nothing about its users.
+/// Applies the rules of the client ports to a connection, and returns its identities. If `is_proxy` is set, the
+/// connection's address and certificate are ignored, because they belong to the proxy and not to its users.
 pub(super) fn admit(
     options: &Options,
     ports: &[ClientPort],

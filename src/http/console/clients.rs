@@ -1,4 +1,5 @@
-//! Sessions, connections and watches. The admin commands `connections`, `dump` and `watches` show the same.
+//! The API for sessions, connections and watches. The admin commands `connections`, `dump` and `watches` show the same
+//! data.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A four-letter command that needs no status from the shards. Gathering it is a cheap way to get the current tree.
+/// A four-letter command that needs no status from the shards. The result of every status query includes the current
+/// tree, so a query for this command is a cheap way to get only the tree.
 pub(super) const TREE_ONLY: Word = Word::Gtmk;
 
 /// A session with its connection. Either one may be missing.
@@ -108,7 +110,7 @@ async fn survey(
     let turn = context.console.surveys.clone().lock_owned().await;
     let inspector = context.inspector()?;
     let (reply, answer) = tokio::sync::oneshot::channel();
-    // A separate task holds the place in the queue, so that a client cannot free it early by disconnecting.
+    // Hold the queue's lock in a separate task, so that a client cannot release it early by disconnecting.
     tokio::spawn(async move {
         let begun = clock::now();
         let run = async {

@@ -52,7 +52,7 @@ pub(super) async fn edit(context: &Context, peer: &Peer, request: Request) -> Re
         return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID", "The request exceeds jute.maxbuffer."));
     }
     let stream = connect(&context.inspector()?, peer.address, identities)?;
-    // A separate task closes the session even if the browser disconnects.
+    // Run the session in a separate task, so that it is closed properly even if the browser disconnects.
     let session = tokio::spawn(async move {
         let _turn = turn;
         timeout(EDIT_TIMEOUT, perform(stream, op, &body)).await.unwrap_or_else(|_| Err(outcome_unknown()))

@@ -36,8 +36,8 @@ pub(super) struct Sample {
 pub(super) enum Range {
     /// One minute, with every sample.
     Live,
-    /// Five minutes, with one point per five seconds. That is the background sampling rate, so the resolution is the
-    /// same whether or not a page was open.
+    /// Five minutes, with one point per five seconds. The server takes a sample that often even while no page is open,
+    /// so this range always has the same resolution.
     Minutes,
     /// One hour, with one point for about ten seconds.
     Hour,
@@ -63,10 +63,10 @@ impl Range {
     }
 }
 
-/// The points of one range. It holds at most `length / step` points of at most 2 KiB.
+/// The points of one `Range`. A track holds at most `length / step` points, and each point has at most 2 KiB.
 #[derive(Default)]
 struct Track {
-    /// The sample at the end of the last point.
+    /// The sample that ended the newest point. The next point is computed as the difference from this sample.
     baseline: Option<Arc<Sample>>,
     points: VecDeque<(Instant, Box<str>)>,
 }
@@ -105,7 +105,8 @@ impl History {
         self.latest = Some(sample);
     }
 
-    /// The points after `since` as a JSON array. Each has its time in the field `at`, in the unit of `since`.
+    /// The points after the time `since_ms`, as a JSON array. The field `at` of each point holds its time, in
+    /// milliseconds on the same clock.
     pub(super) fn points(&self, range: Range, since_ms: u64) -> String {
         let points = self.tracks[range as usize].points.iter().filter(|(at, _)| at.as_millis() > since_ms);
         format!("[{}]", points.map(|(_, point)| &**point).collect::<Vec<_>>().join(","))

@@ -9,7 +9,8 @@ use crate::rt::process;
 use crate::time::Instant;
 use crate::wire::acl::Id;
 
-/// Maximum number of logins. Beyond it, the address with the most logins loses its least recently used one.
+/// Maximum number of logins. When the limit is reached, a new login ends an old one: the least recently used login of
+/// the address that has the most logins.
 pub(super) const LOGINS_MAX: usize = 256;
 
 /// A login ends when it is not used for this long, and at the latest after [`AGE_MAX`].
@@ -21,8 +22,8 @@ const AGE_MAX: Duration = Duration::from_hours(12);
 pub(super) const ATTEMPT_BURST: u32 = 10;
 pub(super) const ATTEMPT_PERIOD: Duration = Duration::from_secs(6);
 
-/// Addresses are hashed into this many rate limit buckets. This bounds the memory, and the total rate of an attacker
-/// with many addresses.
+/// Addresses are hashed into this many rate limit buckets. The fixed number bounds the memory. It also bounds the total
+/// rate of attempts by an attacker who has many addresses.
 const BUCKETS: usize = 64;
 
 struct Login {
@@ -39,7 +40,8 @@ pub(super) struct Logins {
     open: Vec<Login>,
     /// When each bucket allows a full burst of attempts again.
     recovered: [Instant; BUCKETS],
-    /// Keeps attackers from choosing the bucket of another address.
+    /// A random input to the hash of addresses. It keeps an attacker from picking an address that shares a victim's
+    /// bucket.
     salt: [u8; 16],
 }
 

@@ -12,7 +12,7 @@
 //! | `ensemble`, `verdict` | combine all evidence into the state of each member, and into one sentence |
 //! | `overview` | the response that the page polls |
 //! | `clients`, `paging` | sessions, connections and watches; pages of long lists |
-//! | `origin`, `access`, `logins` | reject requests of other sites; apply the rules of the client ports; logins |
+//! | `origin`, `access`, `logins` | reject cross-site requests; apply the rules of the client ports; store logins |
 //! | `tree`, `edit` | read znodes and quotas; write through a client connection |
 
 mod access;

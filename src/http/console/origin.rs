@@ -5,8 +5,9 @@
 //!
 //! - **Cross-site requests.** A request needs the header `X-Zoo-Console`. A browser sends it to another origin only
 //!   after a CORS preflight, which this server never approves. No cookie is used.
-//! - **DNS rebinding.** An attacker can point a name of their own at this server, and so share its origin. The `Host`
-//!   header must therefore be an IP address or a name that the operator controls.
+//! - **DNS rebinding.** An attacker can point their own name at this server. The browser then treats the attacker's
+//!   page and this server as the same origin. The `Host` header must therefore be an IP address or a name that the
+//!   operator controls.
 
 use std::net::IpAddr;
 

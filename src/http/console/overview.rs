@@ -23,8 +23,8 @@ use crate::replica::message::{EnsembleReport, LearnerReport, Standing};
 use crate::rt::clock;
 use crate::server::Reading;
 
-/// How long a response waits for the probes of other members that it has started. The results of slower probes appear
-/// in a later response.
+/// How long the handler waits for the probes that it has sent to other members. If a probe takes longer, its result
+/// appears in a later response.
 const PROBE_WAIT: Duration = Duration::from_millis(300);
 
 /// How long a slow sync marks the disk as slow.
@@ -111,7 +111,7 @@ async fn members(
         }
     };
     let _ = timeout(PROBE_WAIT, all_ended).await;
-    // Read this server's zxid last. Otherwise it would seem to lag behind the leader.
+    // Read this server's zxid after the probes. An earlier value would make it seem to lag behind the leader.
     let (probed, own) = (peers.results(), own_report(context, sample)?);
     Ok(Evidence { own: &own, probed: &probed, ..evidence }.members())
 }

@@ -1,8 +1,8 @@
 //! The console's HTML page, and the security headers that restrict what it can do.
 //!
-//! The content security policy allows only the page's own script and style, by their hashes. It also requires Trusted
-//! Types but allows no Trusted Types policy. The browser therefore rejects `innerHTML` and similar APIs, so znode data
-//! cannot become markup even by mistake.
+//! The content security policy allows only the page's own script and style, which it identifies by their hashes. It
+//! also requires Trusted Types for APIs such as `innerHTML`, but forbids the page to create such values. The browser
+//! therefore rejects every use of these APIs, so znode data cannot become markup even by mistake.
 
 use std::sync::LazyLock;
 

@@ -23,8 +23,8 @@ const PROBE_PERIOD: Duration = Duration::from_millis(1800);
 /// The result of a probe is ignored once it is older than this.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// How long to wait before connecting again to a member's election port that was found open. The wait limits noise in
-/// the member's log, which records each such test as a connection without a vote.
+/// How long to wait before connecting again to a member's election port that was found open. The member logs each such
+/// test as a connection that sent no vote, so frequent tests would clutter its log.
 const KNOCK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The ports of this server. Other members probably use the same ones.
@@ -52,7 +52,7 @@ impl Target {
         let guess = |port: Option<u16>| Some(HostPort { host: host?.host.clone(), port: port? });
         let listed = member.client.as_ref().zip(election.as_ref()).and_then(|(client, peer)| match client {
             _ if client.is_wildcard() => Some(HostPort { host: peer.host.clone(), port: client.port }),
-            // The member listens on its loopback address. Connecting to that address would reach this machine instead.
+            // The member's client port is on its own loopback address, which cannot be reached from this machine.
             _ if client.is_loopback() && !peer.is_loopback() => None,
             _ => Some(client.clone()),
         });
@@ -76,7 +76,7 @@ fn shares_host(id: ServerId, host: &HostPort, all: &Membership) -> bool {
 pub(super) enum Finding {
     /// The member's own report, and the port that sent it.
     Answered(Box<Report>, Endpoint),
-    /// Its client port is silent, or its election port cannot be reached.
+    /// The member's client port accepted a connection but did not respond, or its election port cannot be reached.
     Missed(Miss, HostPort),
     /// Its election port accepted a connection at this time.
     Listens(Instant),

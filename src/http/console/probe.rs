@@ -71,8 +71,8 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
 }
 
 /// Resolves a host name on a new thread. If the lookup used one of the runtime's few workers, a dead name server would
-/// block the health checks. The lookup has no timeout on purpose: the member's next probe cannot start until it ends,
-/// so lookup threads cannot pile up.
+/// block the health checks. The lookup deliberately has no timeout. The next probe of the same member must then wait
+/// for the lookup to end, so lookup threads cannot pile up.
 async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);

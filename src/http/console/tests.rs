@@ -1,4 +1,5 @@
-//! The decisions that `tests/admin/console.py` cannot reach: they need other machines, hours or many addresses.
+//! Tests of the logic that `tests/admin/console.py` cannot exercise, because it would need other machines, hours of run
+//! time or many addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,8 +1,8 @@
-//! Server side of SASL DIGEST-MD5 (RFC 2831), as ZooKeeper uses Java's `DigestMD5Server`: quality of protection `auth`,
-//! one realm, one authentication per connection.
+//! The server side of SASL DIGEST-MD5 (RFC 2831). It supports the subset of Java's `DigestMD5Server` that ZooKeeper
+//! uses: authentication only (`qop=auth`), one realm, and one authentication per connection.
 //!
 //! ```text
-//!  Begun ──anything──▶ challenge ──response──▶ Done (with rspauth) or Over
+//!  Begun ──any message──▶ Challenged ──response──▶ Over (the client is accepted with rspauth, or rejected)
 //! ```
 //!
 //! This is a pure state machine: the caller supplies the nonce. A client gets one attempt, and later messages are

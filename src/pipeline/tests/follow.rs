@@ -52,8 +52,8 @@ struct Counts {
     only_forwarded: usize,
 }
 
-/// Runs each request three ways: a single server processes it, a leader processes it as a forwarded request, and
-/// followers apply both servers' records.
+/// Sends each request to two servers. The bench processes it directly, and a leader processes it as a forwarded
+/// request. Each of the two servers has a follower that applies its records.
 struct Servers {
     bench: Bench,
     leader: Pipeline,
@@ -93,7 +93,8 @@ impl Servers {
         created.session
     }
 
-    /// Sends one request of the bench's session all three ways, and compares the results.
+    /// Sends one request of the bench's session to the bench and to the leader. Applies their records to the followers,
+    /// and compares all results.
     fn send(&mut self, op: OpCode, body: &[u8], counts: &mut Counts) {
         let session = self.bench.session;
         let bound_of_bench;
@@ -182,7 +183,7 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // The bound may be too high, but only by about a sequence number, a TTL, unused identities and a duplicate entry.
+    // Allow the bound some slack, for a sequence number, a TTL, unused identities and a duplicate ACL entry.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
 }
@@ -274,7 +275,7 @@ fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
     pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
-    // The follower does not receive this record.
+    // Make the digests differ: the follower does not receive this record.
     bench.create("/missing", 0);
     pipeline.begin_fuzzy();
     let is_ok = |pipeline: &mut Pipeline, log: &[u8]| {

@@ -46,7 +46,7 @@ fn owners_of_learners_are_no_connections() {
     for link in [0, 1, u32::MAX] {
         assert_eq!(Owner::learner(link).as_learner(), Some(link));
     }
-    // Owners of client connections (shard, nonzero generation and slot in one number) never decode as learner links.
+    // A client connection's `Owner` (shard, nonzero generation and slot) is never mistaken for a learner's link.
     let connections = [0x0000_0001_0000_0000, 0xFF00_0001_0000_0000, 0xFFFF_FFFF_FFFF_FFFF, 1];
     assert!(connections.iter().all(|owner| Owner(*owner).as_learner().is_none()));
 }
@@ -122,9 +122,9 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert_eq!(bench.pipeline.revalidate(MONO, chosen, 9000, LINK), Err(SessionError::Unknown), "it is over");
 }
 
-/// A learner may forward a second `createSession` for a session that has moved. That request has the marker `MOVED` as
-/// its owner, which is not a connection. The session must keep its real connection, so that its end can be reported
-/// there.
+/// A learner may forward a second `createSession` for a session that has moved. The owner of that request is the
+/// placeholder `MOVED`, which is not a connection. The session must keep its real connection as its owner, because the
+/// end of the session is reported to the owner.
 #[test]
 fn a_moved_session_always_has_a_connection() {
     let mut bench = led(Options::default());

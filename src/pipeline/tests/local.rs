@@ -119,7 +119,7 @@ fn ephemeral_on_local_session() {
     assert_eq!(bench.pipeline.upgrade_for(bench.session, OpCode::CREATE, &body), Upgrade::Refused(err));
     let outcome = bench.send_bytes(OpCode::CREATE, &body);
     assert_eq!((outcome.err(), outcome.record().txn), (err, Txn::Error { err }));
-    // Apache checks the mode first.
+    // The TTL of 5 is invalid too, but the error stays the same, because Apache checks the create mode first.
     let outcome = bench.create_as(OpCode::CREATE, "/e", 1, 5, AclList::OPEN);
     assert_eq!(outcome.err(), err);
     let request = |flags| CreateRequest { path: "/e".into(), data: None, acl: AclList::OPEN, flags, ttl_ms: -1 };

@@ -168,7 +168,7 @@ fn replay_record(tree: &mut Tree, sessions: &mut BTreeMap<SessionId, i32>, bytes
     record.header.zxid
 }
 
-/// Asserts that both trees have the same znodes, with the same stats and lists.
+/// Asserts that both trees have the same znodes, with the same stats and ACLs.
 pub(super) fn assert_same_tree(one: &View, other: &View) {
     for znode in one.iter() {
         let twin = other.znode(znode.path()).expect("the same znodes");

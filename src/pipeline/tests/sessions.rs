@@ -113,7 +113,7 @@ fn without_the_list_the_record_is_bare() {
 fn a_list_too_long_for_the_log_is_left_out() {
     let mut bench = Bench::new();
     let long = "x".repeat(64 << 10);
-    // These paths total over 1 MiB, the limit that keeps a closeSession record below Apache's maximum of 2 MiB.
+    // These paths exceed 1 MiB in total, which is too long to list them in the closeSession record.
     for number in 0..=16 {
         assert_eq!(bench.create(&format!("/{long}{number}"), 1).err(), ErrorCode::OK);
     }

@@ -9,9 +9,9 @@ use crate::session::{Owner, SessionError};
 use crate::time::Instant;
 
 /// Closes the connection if its client has seen a later zxid than this server has published, because the client would
-/// read older state here. Returns whether it did. `epoch_start` is the first zxid of the epoch being served. A client
-/// whose zxid is not above `epoch_start` is never ahead, because this server has every write of earlier epochs that a
-/// client can have seen.
+/// read older state here. Returns whether it closed the connection. `epoch_start` is the first zxid of the current
+/// epoch. A client that has seen no zxid above `epoch_start` is always accepted, because this server has every write of
+/// earlier epochs that any client can have seen.
 pub(crate) fn close_if_ahead(core: &mut Core, connect: &Connect, epoch_start: Zxid) -> bool {
     let is_ahead = connect.last_zxid_seen > core.published().zxid().max(epoch_start);
     if is_ahead {
@@ -90,7 +90,8 @@ pub(crate) fn expire_local_sessions(core: &mut Core) {
     }
 }
 
-/// The session key was withdrawn: closes the connections here whose clients received passwords derived from it.
+/// Call this when the key for session passwords is withdrawn. Closes the local connections whose clients received a
+/// password derived from that key, so that they reconnect and get a new password.
 pub(crate) fn close_users_of_key(core: &mut Core) {
     for connection in core.pipeline().owners_by_key().into_iter().filter_map(local_connection) {
         core.reply(connection, ReplyKind::Close);

@@ -72,7 +72,7 @@ impl CommitQueue {
         self.published = version;
     }
 
-    /// The version of the newest batch, or the published one.
+    /// The tree version of the newest queued batch, or the published version if the queue is empty.
     pub(super) fn newest_version(&self) -> &Version {
         self.batches.back().map_or(&self.published, InFlight::version)
     }
@@ -102,8 +102,8 @@ impl CommitQueue {
         });
     }
 
-    /// Marks the batches up to `through` as committed. Calls `each` per batch with its records' creation times and its
-    /// launch time.
+    /// Marks the batches up to `through` as committed. For latency measurements, calls `each` once per batch, with the
+    /// creation times of the batch's records and the time at which the batch was launched.
     pub(super) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&Moments, Instant)) {
         for batch in &mut self.batches {
             match batch.uncommitted {
@@ -160,7 +160,7 @@ impl CommitQueue {
         segments
     }
 
-    /// Whether a snapshot waits for one of the batches.
+    /// Whether the tree version of a queued batch has been chosen for the next snapshot.
     pub(super) fn has_snapshot(&self) -> bool {
         self.batches.iter().any(|batch| batch.snapshot_sessions.is_some())
     }

@@ -3,12 +3,12 @@
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// Space that the log must offer in addition to the space for the longest allowed record, regardless of its segment
-/// size. With less, such a record might never fit, and would block all later records.
+/// The log must offer at least the space for the longest allowed record plus this many bytes, whatever its segment
+/// size. With less space, a record of that length might never fit, and would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
-/// The space that the log guarantees and the space used. Both are running totals, in bytes of batch cost (an upper
-/// bound for the log space that a batch needs).
+/// Tracks how much space the log has guaranteed (`admit_through`) and how much of it is used (`given`). Both are
+/// running totals in bytes. A batch is counted with its *cost*, an upper bound for the log space that it needs.
 #[derive(Debug, Default)]
 pub(crate) struct LogRoom {
     admit_through: u64,

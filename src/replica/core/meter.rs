@@ -16,7 +16,7 @@ pub(crate) enum SyncKind {
     Snapshot,
 }
 
-/// Collects the replica's statistics. No decision depends on them.
+/// Collects the replica's statistics. They are only reported, and never affect the replica's behavior.
 #[derive(Default)]
 pub(crate) struct Meter {
     stats: ReplicaReport,
@@ -25,7 +25,8 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// The statistics so far. Figures that describe the present state are left empty.
+    /// The counters and latencies collected so far. Fields that describe the current state, such as the session count,
+    /// are left empty for the caller to fill in.
     pub(crate) fn report(&self) -> ReplicaReport {
         self.stats.clone()
     }
@@ -84,7 +85,7 @@ impl Meter {
         self.stats.reconfigurations += 1;
     }
 
-    /// Records that a learner takes a request that a shard handed over at `handed`.
+    /// Records how long a request waited between its shard sending it (`handed`) and this learner picking it up.
     pub(crate) fn record_forwarded(&mut self, now: Instant, handed: Instant) {
         self.forwarded += 1;
         self.stats.stages.record_n(Stage::Queue, now.since(handed), 1);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// Run-length encoded timestamps. There are few distinct ones, because the clock is read once per turn.
+/// Run-length encoded timestamps. Many of them are equal, because the clock is read only once per event loop turn.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Moments(Vec<(Instant, u64)>);
 

@@ -12,7 +12,8 @@ use crate::storage::log::{Batch, BatchBuilder};
 use crate::time::Instant;
 use crate::tree::{Change, Version};
 
-/// A batch of this many log bytes is launched even if another is in flight.
+/// A batch is full when it needs this many bytes of log space. It is then handed to the log at once, even if earlier
+/// batches are still in flight.
 pub(crate) const BATCH_COST_MAX: u64 = 4 << 20;
 
 /// Collects records, changes and responses until they are launched together.
@@ -143,7 +144,7 @@ impl OpenBatch {
         self.segment.has_transactions = true;
     }
 
-    /// Holds the batch back until a quorum has confirmed the leader for one more `sync`.
+    /// Adds a pending `sync`. The batch is not published until a quorum has confirmed the leader for each such `sync`.
     pub(crate) const fn await_sync(&mut self) {
         self.contents.unconfirmed_syncs += 1;
     }

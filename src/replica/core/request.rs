@@ -3,7 +3,8 @@
 use crate::pipeline::Request;
 use crate::replica::message::{Connect, ConnectionId, Write};
 
-/// A shard's item that is ordered with its connection's other requests, and so may have to wait for the log.
+/// A message from a shard that must be processed in order with the other requests of its connection. It may therefore
+/// have to wait for log space.
 pub(crate) enum ClientRequest {
     Connect(Connect),
     Write(Write),
@@ -18,7 +19,8 @@ impl ClientRequest {
     }
 }
 
-/// A write as the pipeline takes it. `bodies` are those of the write's shard batch.
+/// Converts a shard's write to a request for the pipeline. `bodies` holds the request bodies of the shard batch in
+/// which the write arrived.
 pub(crate) fn request_of<'a>(bodies: &'a [u8], write: &'a Write) -> Request<'a> {
     Request {
         session: write.session,

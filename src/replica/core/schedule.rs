@@ -1,4 +1,5 @@
-//! When sessions may expire and containers are checked. These timers continue across roles.
+//! Decides when sessions may expire, and when container znodes are checked for removal. These timers keep running when
+//! the server changes its role.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ impl Schedule {
         now >= self.expires_from
     }
 
-    /// Starts the next interval if a check of the containers is due. Returns how many that check may remove.
+    /// If a check for removable container znodes is due, starts the next interval and returns how many znodes this
+    /// check may remove.
     pub(crate) fn claim_container_check(&mut self, now: Instant) -> Option<usize> {
         if now.since(self.containers_checked).as_millis() < u128::from(self.container_interval_ms) {
             return None;

@@ -59,8 +59,9 @@ impl Snapshots {
         self.trigger.written(len);
     }
 
-    /// Abandons a snapshot that still waits for its commit (`is_uncommitted`) or for the log, and makes the next one
-    /// due at once. The abandoned snapshot would otherwise stay marked as running and never be written.
+    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. Such a snapshot
+    /// still waits for its batch to commit (`is_uncommitted`), or for the log to become durable. If it were not
+    /// abandoned, it would stay marked as running and block all later snapshots.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;
@@ -68,7 +69,8 @@ impl Snapshots {
         }
     }
 
-    /// Forgets the running snapshot. The storage silently cancels it when it truncates or installs.
+    /// Forgets the running snapshot. When the storage truncates the log or installs the leader's snapshot, it cancels
+    /// the running snapshot without reporting that.
     pub(crate) fn cancel(&mut self) {
         self.waiting = None;
         self.is_running = false;

@@ -42,7 +42,7 @@ pub(crate) struct Core {
     actions: VecDeque<Action>,
 }
 
-/// What the role knows about a batch that it launches.
+/// Options for launching a batch, supplied by the server's current role.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Launch {
     /// Whether the server creates or forwards writes. Only then does it take snapshots.
@@ -292,7 +292,8 @@ impl Core {
     }
 
     /// Closes the connections of the sessions that end in `segments`, without sending their pending responses. This is
-    /// used when the lease has expired, because those sessions may then have ended long ago.
+    /// used when the lease has expired. The rest of the ensemble may then have closed those sessions long ago, so the
+    /// responses could be stale.
     fn turn_away_ended(&mut self, segments: &[Segment]) {
         for reply in segments.iter().flat_map(|segment| &segment.replies).flatten() {
             if matches!(reply.kind, ReplyKind::Close | ReplyKind::Last(_)) {
@@ -347,13 +348,14 @@ impl Core {
     pub(crate) fn end_role(&mut self) {
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         self.drop_batches();
-        // Keep applied records: they are logged. If the next leader lacks them, they are removed from log and tree.
+        // Applied records stay, as they are in the log. They are truncated later if the next leader lacks them.
         let head = self.pipeline.create_version();
         self.pipeline.committed(head.zxid());
         self.pipeline.rewind(&head, self.now.instant);
     }
 
-    /// Continues the log after `zxid`, where a truncation or the leader's snapshot has left the state.
+    /// Sets the end of the log to `zxid`. Call it after the log was truncated to `zxid`, or after the leader's snapshot
+    /// at `zxid` replaced the state.
     pub(crate) fn restart_log_at(&mut self, zxid: Zxid) {
         self.snapshots.restart();
         self.log_end = zxid;

@@ -1,4 +1,4 @@
-//! Commands that log messages give to the operator.
+//! Builds the shell commands that log messages suggest to the operator.
 
 use std::path::{Path, PathBuf};
 

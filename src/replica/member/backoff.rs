@@ -16,7 +16,7 @@ const DIAL_DOUBLINGS_MAX: u32 = 6;
 /// Counts failures since this member last served clients.
 #[derive(Default)]
 pub(crate) struct Backoff {
-    /// Elections won without establishing a term.
+    /// Elections that this member won, but after which it failed to establish an epoch.
     failed_terms: u32,
     /// Failed attempts to join a leader.
     failed_joins: u32,
@@ -40,10 +40,10 @@ impl Backoff {
         (EPOCH_PATIENCE_TICKS * u64::from(options.tick_ms)).saturating_mul(2_u64.saturating_pow(self.failed_terms))
     }
 
-    /// The backoff before connecting to a leader. Some leaders disconnect a learner that cannot join. For example, an
-    /// Apache leader does so for its whole term if the learner has accepted a later epoch. Without backoff, a hundred
-    /// retries per second would flood the leader and the log output. The first retries are immediate, because the
-    /// leader may still be starting.
+    /// The backoff before connecting to a leader. A leader may disconnect a learner again and again. For example, an
+    /// Apache leader does so for its whole term if the learner has accepted a later epoch than the leader's. Without
+    /// backoff, the learner would retry a hundred times per second, flooding the leader and the log output. The first
+    /// retries are immediate, because the leader may still be starting.
     pub(super) fn pause_before_dial(&self, options: &MemberOptions) -> Option<Duration> {
         let doublings = self.failed_joins.checked_sub(FAILED_JOINS_FREE)?.min(DIAL_DOUBLINGS_MAX);
         Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.ticks(options.init_limit) / 8))

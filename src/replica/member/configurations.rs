@@ -15,7 +15,7 @@ use crate::replica::event::Action;
 pub(crate) struct Configurations {
     active: Arc<Membership>,
     last_seen: Option<Arc<Membership>>,
-    /// Saves that the storage has not answered.
+    /// The number of requested saves whose result the storage has not reported yet.
     saving: u32,
     /// The last save failed. It is tried again before the server votes.
     has_failed: bool,

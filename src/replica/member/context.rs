@@ -43,12 +43,12 @@ impl StepDown {
     }
 }
 
-/// Everything that outlives a role, borrowed for one event.
+/// The member's state that outlives a role. The current role borrows it while handling one event.
 pub(crate) struct Context<'a> {
     pub(super) core: &'a mut Core,
     pub(super) options: &'a MemberOptions,
     pub(super) election: &'a mut Election,
-    /// The newest records of the history, through the last one that was applied.
+    /// The newest transaction records, kept in memory to synchronize learners. They end with the last applied record.
     pub(super) history: &'a mut History,
     pub(super) disk: &'a mut Disk,
     pub(super) configurations: &'a mut Configurations,
@@ -92,8 +92,9 @@ impl Context<'_> {
         self.full_disk.note_serving();
     }
 
-    /// Sits out the next election because a write outside the log failed. Call it before stepping down. The server can
-    /// neither lead nor follow, even if the log reports space.
+    /// Makes this server sit out the next election. Call it before stepping down because something other than a log
+    /// record, such as an epoch or a configuration, could not be saved. The server can then neither lead nor follow,
+    /// even if its log reports free space.
     pub(super) fn abstain(&mut self) {
         self.full_disk.abstain(self.now(), self.options);
         self.election.abstain();

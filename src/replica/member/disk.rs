@@ -15,7 +15,8 @@ pub(crate) struct Disk {
     epochs: Epochs,
     /// The pending operations in request order. Each is stored with the `role_number` at the time of its request.
     pending: VecDeque<(Work, u64)>,
-    /// Increases with each election won or lost, so that a new role never receives the completions of an earlier one.
+    /// Increases whenever an election ends. It keeps a new role from receiving the results of operations that an
+    /// earlier role requested.
     role_number: u64,
     /// Learners still need the records after this zxid. The log core was asked to keep them.
     log_kept: Option<Zxid>,
@@ -59,7 +60,7 @@ impl Disk {
         self.pending.is_empty()
     }
 
-    /// Attributes the following requests to a new role.
+    /// Call this when an election ends. Operations that are requested from now on belong to the new role.
     pub(super) const fn begin_role(&mut self) {
         self.role_number += 1;
     }

@@ -18,7 +18,7 @@ use crate::storage::epochs::{EpochChange, Epochs};
 
 /// Whether a member with this data may have lost acknowledged writes, so that its vote must not count.
 pub(super) fn is_doubtful(options: &MemberOptions, epochs: Epochs, log_end: Zxid) -> bool {
-    // acceptedEpoch is no sign of data: the member may have accepted it from a leader that was never established.
+    // Ignore acceptedEpoch: even an empty member may have accepted an epoch, from a leader that then failed to start.
     let is_empty = epochs.current == Epoch(0) && log_end == Zxid::ZERO;
     !options.is_new && (epochs.in_doubt || is_empty)
 }
@@ -32,7 +32,8 @@ fn has_past(vote: &Vote) -> bool {
     vote.peer_epoch > 0 || vote.zxid > Zxid::ZERO
 }
 
-/// Saves whether this member's history is in doubt, before it starts to lead or follow.
+/// Updates the in-doubt mark on disk before this member starts to lead or follow. A new leader removes its mark. An
+/// empty member saves the mark if the elected leader has data.
 pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome) {
     let (is_leader, is_marked) = (outcome.leader == cx.options.my_id, cx.disk.epochs().in_doubt);
     if is_leader && is_marked {

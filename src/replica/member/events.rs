@@ -17,7 +17,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         Event::Configured => return handle_configured(role, cx),
         Event::ConfigureFailed => return handle_configure_failed(role, cx),
         Event::Notification { from, bytes } => handle_notification(cx, from, &bytes),
-        // The election tracks which peers are reachable, so that it does not wait for the others.
+        // The election tracks which peers are reachable, so that it does not wait for votes of unreachable peers.
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
         Event::PeerLost(peer) => cx.election.disconnected(cx.now(), peer),
         event => match (role, event) {
@@ -94,8 +94,8 @@ fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
     }
 }
 
-/// Saving failed, so this member must not send anything that depends on these configurations. It leaves the quorum and
-/// votes again when they are saved. The others continue without it.
+/// Handles a failure to save the configurations. This member must not send anything that depends on them, so it leaves
+/// the quorum, and votes again only after a save has succeeded. The other members continue without it.
 fn handle_configure_failed(role: &mut Role, cx: &mut Context<'_>) -> Step {
     cx.configurations.complete_save(false);
     cx.abstain();

@@ -20,14 +20,14 @@ const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// Ticks for which a member initially sits out an election. This is long enough for the others to finish, but only a
-/// short delay if they need its vote. The time doubles with each abstention until the member serves again, up to twice
-/// `initLimit`. That cap is the time that voting would waste: a leader elected with this member's vote would wait that
-/// long for the member to join.
+/// Ticks for which a member initially sits out an election. This is long enough for the other members to finish the
+/// election, but delays them only briefly if they need this member's vote. The time doubles with each abstention until
+/// the member serves again, up to twice `initLimit`. A longer abstention would cost more than voting does: a leader
+/// elected with this member's vote waits at most that long for the member to join.
 const ABSTENTION_TICKS: u32 = 2;
-/// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without it, a short `tickTime` would let the
-/// member return while the election is still running. It would then win if it has the highest id (seed 1019931 of the
-/// simulator).
+/// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
+/// let the member return while the election is still running. The member would then win if it has the highest id (seed
+/// 1019931 of the simulator).
 const ABSTENTION_ELECTIONS: u32 = 5;
 
 /// Ticks that a member stays out of the ensemble after running out of memory.

@@ -7,7 +7,8 @@ use crate::replica::event::DialId;
 /// Facts from earlier roles that shape the next election and the role after it.
 #[derive(Default)]
 pub(crate) struct Handover {
-    /// The leader to accept without an election, after a reconfiguration or to request a snapshot.
+    /// The server to accept as leader without an election. It is set when a reconfiguration names the next leader, or
+    /// when this server reconnects to its leader to request a snapshot.
     designated: Option<ServerId>,
     /// The leader's records did not match the local history, so the next attempt requests a snapshot.
     wants_snapshot: bool,

@@ -15,7 +15,7 @@ use crate::time::Instant;
 /// Minimum time without a leader before serving read-only clients, as in Apache.
 const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// Ticks after which a member that does not vote logs which answers it is waiting for.
+/// Ticks after which a member that is withholding its vote logs which voters it has not heard from.
 const WAIT_TICKS: u32 = 5;
 
 /// The state of a member in an election.
@@ -27,7 +27,8 @@ pub(crate) struct Looking {
 }
 
 impl Looking {
-    /// Starts an election, or accepts the designated leader. A member in doubt listens before it votes.
+    /// Starts an election, or accepts the designated leader without one. A member that may have lost acknowledged
+    /// writes first collects the other servers' votes, and only then votes itself.
     pub(super) fn start(cx: &mut Context<'_>) -> Self {
         let (now, log_end, epochs) = (cx.now(), cx.core.log_end(), cx.disk.epochs());
         assert_eq!(
@@ -36,8 +37,8 @@ impl Looking {
             "a member that votes has applied its whole log, and logged what it has applied"
         );
         cx.stats.count_election();
-        // Vote with at least the last record's epoch: as in `zab`, a record implies its epoch's initial history. A
-        // lower epoch could elect a leader that turns out to lag behind this server when it receives the ACKEPOCH.
+        // Vote with at least the last record's epoch, because a server with that record has the epoch's initial
+        // history. With a lower epoch, the winner might later see in ACKEPOCH that this server is ahead of it.
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);

@@ -31,8 +31,8 @@ pub struct EnsembleOptions {
     pub notification_max_ms: u64,
     /// How long a server whose vote has a quorum waits for a better vote, in milliseconds (`finalizeWait`).
     pub finalize_wait_ms: u64,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds: how long a leader without a quorum keeps waiting although a
-    /// voter has started a new election. With `None`, only the other timeouts apply.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. It limits how long a new leader keeps waiting for a quorum if
+    /// one of the voters has already started another election. With `None`, only the other timeouts apply.
     pub epoch_wait_max_ms: Option<u64>,
     /// `readonlymode.enabled`: whether read-only clients are served without a leader.
     pub read_only_mode: bool,

@@ -27,7 +27,8 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 }
 
 /// Answers the client that asked for a reconfiguration. Call it when this server and a quorum of the new configuration
-/// have saved that configuration. From then on, that quorum can restart without the removed members.
+/// have saved that configuration. Only then is it safe to shut down the removed members, because the quorum can restart
+/// without them.
 ///
 /// Returns the planned step down (`leaves`) only if no client was waiting. Otherwise the step down happens in a later
 /// turn, because it would close all connections before the response is sent.
@@ -48,8 +49,9 @@ pub(super) fn write_config_znode(cx: &mut Context<'_>) {
     }
 }
 
-/// Call this when the state was loaded or replaced. A newer configuration in the data becomes the last seen one, and
-/// clients are shown the active one.
+/// Call this when the state was loaded or replaced. If `/zookeeper/config` holds a newer configuration than this
+/// server's files, that configuration is recorded as proposed ("last seen"). The znode is then set to the active
+/// configuration, for clients to read.
 pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     let newer = newer_in_data(cx, source);
     write_config_znode(cx);

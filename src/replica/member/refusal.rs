@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// Initial backoff after refusing a leader. It doubles up to `RETRY_MAX`, because each attempt costs the leader a
-/// snapshot.
+/// Initial backoff after refusing a leader. It doubles up to `RETRY_MAX`, because the leader has to send a whole
+/// snapshot for each attempt.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 

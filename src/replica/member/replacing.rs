@@ -9,8 +9,9 @@ use crate::replica::event::Reloaded;
 use crate::storage::image::ImageSource;
 use crate::tree::Version;
 
-/// Installs the leader's snapshot: in memory at once, and on disk when the storage reports it. A server that stops in
-/// between recovers its old state. `is_foreign` means that the snapshot contains none of the local data.
+/// Installs the leader's snapshot. The in-memory state is replaced at once, and the storage saves the snapshot in the
+/// background. A server that stops before the save completes recovers its old state. `is_foreign` means that the
+/// snapshot contains none of the local data.
 pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool) {
     let version = replace_state(cx, zxid, state, DataSource::Leader);
     cx.core.pipeline_mut().begin_fuzzy();
@@ -35,9 +36,10 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
     }
 }
 
-/// Replaces the in-memory state, and returns the version to save as a snapshot. In that version, `/zookeeper/config`
-/// still holds the last reconfiguration, even if it is not active yet. So a server that cannot save its configuration
-/// files recovers that configuration from the snapshot on restart.
+/// Replaces the in-memory state, and returns the tree version to save as a snapshot. That version is taken before
+/// `/zookeeper/config` is set to the active configuration, so it keeps a newer configuration that is not active yet. A
+/// server that cannot save its configuration files can then recover the newer configuration from the snapshot on
+/// restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

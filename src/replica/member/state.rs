@@ -112,7 +112,8 @@ impl Member {
         }
     }
 
-    /// Records the time of an event. After a suspension, the messages that arrive now may be old.
+    /// Records the time of an event. If the process was suspended before this event, notifies the current role, because
+    /// the messages that arrive now may be old.
     pub(crate) fn note_time(&mut self, now: Instant) {
         if self.lease.note_event(now, &self.options) {
             match &mut self.role {
@@ -213,7 +214,7 @@ impl Member {
         }
     }
 
-    /// Ends a turn: launches the open batch, and sends what the turn has buffered.
+    /// Ends an event loop turn: launches the open batch, and sends the packets that were buffered during the turn.
     pub(crate) fn settle(&mut self, core: &mut Core) {
         self.run_leader(core, Leading::continue_endings);
         if core.queue().len() < BATCHES_IN_FLIGHT_MAX && !core.open().is_empty() {

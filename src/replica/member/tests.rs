@@ -597,7 +597,7 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
         // The log accepts records, but no longer reports them as durable.
         let given = world.logs[&id].0;
         world.logs.get_mut(&id).unwrap().1 = given;
-        // Keep this short, or the leader would drop the lagging server.
+        // Send only a few writes, or the leader would time out the server whose log is stuck.
         for number in 1..=42 {
             world.create(3, session, number, &format!("/{number}"));
         }
@@ -699,8 +699,8 @@ fn what_waits_for_room_waits_together() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// After a slow disk operation, a learner may receive more in one turn than the log ever grants at once. These records
-/// once formed a single batch, which the log never accepted.
+/// After a slow disk operation, a learner may receive more records in one turn than the log ever has space for at once.
+/// Regression test: these records used to form a single batch, which the log never accepted.
 #[test]
 fn what_comes_in_one_turn_goes_to_the_log_in_pieces() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -733,8 +733,8 @@ fn what_comes_in_one_turn_goes_to_the_log_in_pieces() {
 }
 
 /// After installing a snapshot, a member receives all writes made during the installation at once. They may exceed the
-/// granted log space. The member once mistook that for a full disk, and requested snapshots for as long as the load
-/// lasted.
+/// granted log space. Regression test: the member used to mistake that for a full disk, and kept requesting snapshots
+/// for as long as the load lasted.
 #[test]
 fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -829,9 +829,9 @@ fn forwarded_requests_that_wait_for_room_are_bounded() {
     assert_eq!(stalled(replica), 0, "nobody waits for their answers any more");
 }
 
-/// A client sends a request through one learner, moves to another and returns. The request reaches the leader after the
-/// move, and waits for log space until the client is back. It must still fail because the session has moved (simulator
-/// seed 196353).
+/// A client sends a request through one learner, moves to another learner, and returns to the first. The request
+/// reaches the leader after the first move, and waits for log space until the client has returned. The request must
+/// still fail with "session moved" (simulator seed 196353).
 #[test]
 fn what_waits_for_room_when_its_session_has_moved_is_refused_though_the_session_comes_back() {
     let mut world = World::new();
@@ -924,8 +924,8 @@ fn a_log_that_cannot_be_cut_is_replaced_by_the_state_of_a_leader_that_has_none()
     world.leave_two();
 }
 
-/// ZOOKEEPER-4541, ZOOKEEPER-4712, ZOOKEEPER-4502: a server that leaves a role still has records in flight to its disk.
-/// It votes with its applied state only after the log has those records.
+/// ZOOKEEPER-4541, ZOOKEEPER-4712, ZOOKEEPER-4502: a server that stops leading or following may have applied records
+/// that are not yet on its disk. Its vote includes those records, so it must not vote until they are durable.
 #[test]
 fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     let mut world = World::new();

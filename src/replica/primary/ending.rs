@@ -1,10 +1,10 @@
 //! Session expiry, and sessions whose end takes several transactions.
 //!
-//! Sessions are closed in *turns*. One turn deletes no more ephemerals than a single transaction may delete. The next
-//! turn starts when this turn's transactions are published, so other requests run in between and the shards do not lag
-//! far behind. A session with too many ephemerals for one turn waits in a queue for its next turn, so that it does not
-//! delay the others. Close requests of smaller sessions bypass the queue until they have together deleted one turn's
-//! worth of ephemerals. Further requests are then queued too.
+//! Sessions are closed in *turns*. One turn deletes at most as many ephemerals as a single transaction may delete. The
+//! next turn starts when this turn's transactions are published. So other requests run in between, and the shards do
+//! not lag far behind. A session with too many ephemerals for one turn waits in a queue between its turns, so that it
+//! does not delay other sessions. A `closeSession` for a smaller session normally bypasses the queue. But once such
+//! requests have together deleted one turn's worth of ephemerals, further ones are queued too.
 
 use super::endings::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};

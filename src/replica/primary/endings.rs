@@ -113,7 +113,8 @@ impl Endings {
     pub(super) fn expire_next(&self, sessions: &mut Sessions) -> Option<SessionId> {
         loop {
             let session = sessions.expire_next(self.due)?;
-            // Skip a session that a former leader partly closed, if a close request has already queued it.
+            // A session that a former leader partly closed expires at once. Skip it if a close request already queued
+            // it.
             if !sessions.is_ending(session) || !self.line.contains(&session) {
                 return Some(session);
             }

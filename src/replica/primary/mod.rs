@@ -20,7 +20,7 @@ use crate::session::Owner;
 
 /// A server that creates transactions. The methods with a default concern learners, which only a leader has.
 pub(crate) trait Primary {
-    /// Why the server must give up its role. The caller returns it at once.
+    /// The error that makes the server give up its role. A function that receives this error must return it at once.
     type Stop;
 
     /// Call this before each transaction. Launches the open batch if it is full. Returns whether this server may create
@@ -82,7 +82,8 @@ fn add_record(primary: &mut impl Primary, core: &mut Core, zxid: Zxid) {
     core.add_record(zxid);
 }
 
-/// Whether the log has space to create a session. That record may use the reserve.
+/// Whether the log has space for a record that creates a session. Such a record may use the log space that is reserved
+/// for sessions.
 fn has_room_for_session(core: &Core) -> bool {
     core.has_room_for(core.pipeline().create_len_bound(), 0)
 }

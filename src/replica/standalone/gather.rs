@@ -27,13 +27,12 @@ const HOLD_MAX: Duration = Duration::from_micros(500);
 /// throughput. With 8 clients, holding a batch so that all clients share one disk sync gave the same throughput as two
 /// syncs without holding. With 100 clients, holding lowered throughput by 10%.
 const RECORDS_MAX: u64 = 16;
-/// The limit of the backoff: the most batches that are launched without delay after the expected writes failed to
-/// arrive.
+/// The limit of the backoff. After a batch was held in vain, at most this many batches are launched without being held.
 const SKIP_MAX: u32 = 512;
-/// The backoff is halved after the expected writes have arrived in time for this many held batches in a row. One
-/// success is not enough, because holding costs more than it gains if every second attempt fails. For example, take two
-/// clients: one writes again slightly sooner than a disk sync takes, and the other slightly later. Halving after every
-/// success would cost them 20% of their throughput.
+/// The backoff is halved after this many held batches in a row have received their expected writes in time. One success
+/// is not enough, because holding costs more than it gains if every second attempt fails. For example, take two
+/// clients. After each response, one pauses for slightly less than a disk sync takes, and the other for slightly more.
+/// Halving the backoff after every success would cost them 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.

@@ -90,7 +90,7 @@ impl Standalone {
         let Ok(()) = primary::maintain(self, core);
     }
 
-    /// Ends a turn. One batch is in flight while the next collects writes.
+    /// Ends an event loop turn. Launches the open batch if no batch is in flight and no more writes are expected soon.
     pub(crate) fn settle(&mut self, core: &mut Core) {
         let Ok(()) = primary::continue_endings(self, core);
         if core.queue().is_empty()
@@ -132,7 +132,7 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // This server gives clients Apache's passwords. Withdraw the tree's key, or a later start may use it again.
+        // If this server uses only Apache's passwords, withdraw the stored key so that a later run cannot revive it.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

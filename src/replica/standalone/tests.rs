@@ -151,8 +151,8 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
         Some(_) => panic!("something else is to be done"),
         None => panic!("nothing is to be done"),
     };
-    // The first write is launched at once. The second is handed over a second before the replica takes it. It waits
-    // until the first is durable, and then briefly for the first write's client to write again.
+    // The first write is launched at once. The second write reaches the replica one second after its shard sent it. It
+    // waits until the first is durable, and then briefly in case the first client writes again.
     replica.handle(at(10), write(1, at(10).instant));
     replica.settle(at(10));
     let first = append(&mut replica);

@@ -118,8 +118,8 @@ pub(super) struct LockedFolder {
 }
 
 impl LockedFolder {
-    /// Creates the folder if it is missing, and locks it. The folder is initially marked as changed, because renames by
-    /// the previous process may not be durable.
+    /// Creates the folder if it is missing, and locks it. `is_changed` starts as true, so that the first sync is not
+    /// skipped. The previous server process may have renamed files without syncing the directory.
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
@@ -190,11 +190,11 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
 /// Drops a file from the page cache, so that the next read comes from the device. This matters after a failed sync: the
 /// kernel then keeps the written pages and marks them clean, although they are not on disk. A restarted server would
 /// read and trust these pages. Its own sync would skip them because they are clean, so a power failure would lose the
-/// data.
+/// data. Some file systems (tmpfs) ignore the request, which is harmless because they have no device.
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {
     // A killed server may have left valid data that is not synced yet. Sync it before dropping the cache.
     file.sync_data()?;
-    // SAFETY: takes no pointer, and the descriptor is open. File systems that ignore the advice (tmpfs) have no device.
+    // SAFETY: the call takes no pointer, and the descriptor is open.
     unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
     Ok(())
 }
@@ -271,8 +271,8 @@ fn lock_folder(folder: &Path) -> Result<File, OpenError> {
         }
         Err(fs::TryLockError::Error(error)) => return Err(failed(error)),
     }
-    // Write the process id, which only serves a second server's error message. The kernel holds the lock itself until
-    // the process exits. Ignore errors, because a full disk must not keep the server from serving reads.
+    // The process id is written only so that a second server can name the owner in its error message. The lock itself
+    // is held by the kernel. Ignore errors, because a full disk must not keep the server from serving reads.
     let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
     Ok(lock)
 }

@@ -144,7 +144,8 @@ fn snapshots_stand_in_their_own_folder_if_they_have_one() {
     assert!(error.contains("snapshot.0000000000000005") && error.contains("dataDir"), "{error}");
 }
 
-/// A member that loses its accepted epoch could accept a second leader for the same epoch.
+/// An epoch file in the wrong folder must stop the startup. Otherwise the member would forget its accepted epoch, and
+/// could accept a second leader for the same epoch.
 #[test]
 fn a_folder_that_becomes_the_logs_alone_must_not_keep_what_was_promised() {
     for name in ["epochs.1", "epochs.2", "acceptedEpoch", "snapshot.0000000000000005.install"] {

@@ -20,7 +20,8 @@ pub(super) const REPEATED_BYTES_MAX: usize = 512;
 /// Ends a list that omits names.
 const OMITTED: &str = "...";
 
-/// The last audited connection in each connection slot. The number of slots bounds the map, so it needs no cleanup.
+/// For each connection slot (shard and slot number), the connection that last produced an audit line. The number of
+/// slots bounds the map, so it needs no cleanup.
 #[derive(Default)]
 pub(super) struct Clients(HashMap<(u8, u32), Known>);
 
@@ -40,8 +41,8 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// Describes the sender of a request that may produce no audit line. The client's new names are not marked as
-    /// logged, because they could then be missing from the log forever.
+    /// Describes the sender of a request that may produce no audit line. This does not mark the client's new names as
+    /// logged. If it did, and the request produced no line, those names might never appear in the log.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }

@@ -112,8 +112,8 @@ impl Pending {
         self.abandon(now, |_| true)
     }
 
-    /// Abandons the requests that have waited too long. Also removes the entries of connections that have no pending
-    /// requests left and have made no progress for the same time.
+    /// Abandons the requests that have waited too long. Also forgets each connection that has no pending requests and
+    /// has made no progress for `PATIENCE`.
     pub(super) fn abandon_overdue(&mut self, now: Instant) -> Vec<Audited> {
         let is_overdue = |backlog: &Backlog| now.since(backlog.since) >= PATIENCE;
         self.backlogs.retain(|_, backlog| !backlog.requests.is_empty() || !is_overdue(backlog));

@@ -1,9 +1,9 @@
 //! The records that wait for the writer, bounded in bytes.
 //!
-//! A client that floods the queue must lose its own records, not those of others. So the records of one address may not
-//! exceed the queue's free space, and those of one session may not exceed half of it. As a result, one address can fill
-//! half of the queue, and one session a third. See Choudhury and Hahne, "Dynamic queue length thresholds for
-//! shared-memory packet switches".
+//! A client that floods the queue must lose its own records, not those of others. So a record is added only if the
+//! queued records of its address take no more bytes than the queue still has free. The queued records of its session
+//! may take only half as many. As a result, one address can fill half of the queue, and one session a third. See
+//! Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

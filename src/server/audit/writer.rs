@@ -15,8 +15,8 @@ use super::record::{Actor, Operation, Outcome, Record};
 use crate::rt::log_file::{self, Rotation};
 use crate::rt::{clock, limits, process};
 
-/// The writer's pause between two batches. Under load, new records arrive during the pause, so the writer never waits
-/// on the queue. That saves the replica the cost of waking it.
+/// The writer's pause between two batches. Under load, new records arrive during the pause, so the writer never finds
+/// the queue empty and never blocks on it. The replica then does not have to wake the writer.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The pause before a failed write is retried.
@@ -35,7 +35,8 @@ pub struct Options {
     pub destination: Destination,
     /// Text or JSON.
     pub format: Format,
-    /// Maximum size of the records that wait for the writer. The writer may hold the same amount again.
+    /// Maximum size of the records that wait in the queue. The batch that is being written may take the same amount of
+    /// memory in addition.
     pub queue_bytes_max: usize,
 }
 

@@ -77,7 +77,7 @@ impl<T> Builder<T> {
             member_count,
             port: 0,
             tick_time: Duration::from_secs(2),
-            // The server raises 0 to the shortest segment length that fits its records.
+            // 0 selects the shortest segment length that fits the server's records.
             segment_len: 0,
             timeout: Duration::from_secs(30),
             product: PhantomData,
@@ -118,7 +118,7 @@ impl<T> Builder<T> {
         self
     }
 
-    /// Checks the settings, chooses the directory, and creates the servers with `nodes`.
+    /// Checks the settings and chooses the directory. Then calls `nodes` to create the servers.
     fn group(&self, nodes: impl FnOnce(&Path, &mut Ports) -> Result<Vec<Node>, ErrorKind>) -> Result<Group, Error> {
         let failed = |kind| {
             let directory = self.directory.as_deref().unwrap_or_else(|| Path::new("a temporary directory"));

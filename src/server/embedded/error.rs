@@ -70,7 +70,8 @@ pub enum ErrorKind {
     /// The znode has children.
     #[error("the znode has children")]
     NotEmpty,
-    /// The new version is not the znode's current version plus one. Usually another writer came first.
+    /// The new version is not the znode's current version plus one. Usually another client has changed the znode
+    /// meanwhile.
     #[error("the new version must be the current version plus one")]
     BadVersion,
     /// A path, a version, a setting or the size of the data is invalid. The text says which.

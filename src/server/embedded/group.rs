@@ -39,7 +39,8 @@ pub(super) struct Settings {
     pub(super) timeout: Duration,
 }
 
-/// Dropping the group stops its servers, and then releases their ports and a temporary directory.
+/// The servers that the handles share. Dropping the group stops them, releases their ports, and removes their directory
+/// if it is temporary.
 pub(super) struct Group {
     pub(super) directory: PathBuf,
     pub(super) settings: Settings,
@@ -62,9 +63,8 @@ pub(super) struct Running {
     pub(super) session: Option<Arc<Session>>,
 }
 
-/// The session that the handles use for their requests. Dropping it sends no `closeSession`, for two reasons. A
-/// simulated crash must not first write the end of a session to the log, and a member without a leader would not
-/// respond.
+/// The session that the handles use for their requests. Dropping it sends no `closeSession`, for two reasons. First, a
+/// simulated crash must not write the end of a session to the log. Second, a member without a leader would not respond.
 pub(super) struct Session {
     /// `None` only during drop.
     client: Option<Client>,

@@ -45,8 +45,8 @@ const OPERATION_OVERHEAD_BYTES: usize = 64;
 /// The server listens on 127.0.0.1, and any ZooKeeper client can use [`connect_string`](Self::connect_string). The port
 /// stays the same over [`crash`](Self::crash), [`stop`](Self::stop) and [`start`](Self::start), so clients can reconnect.
 ///
-/// A clone is another handle to the same server. The server shuts down cleanly when its last handle is dropped. A member
-/// runs until the ensemble and the handles of all members are dropped.
+/// A clone is another handle to the same server. The server shuts down cleanly when its last handle is dropped. An
+/// ensemble member keeps running as long as any handle to the ensemble, or to one of its members, exists.
 ///
 /// The crate page explains [versions](crate#versions), [calls from async code](crate#calls-from-async-code) and the
 /// [resources](crate#resources) that a server needs.

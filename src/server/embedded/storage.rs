@@ -57,7 +57,7 @@ impl Storage {
         let mut options = DurableTreeOptions::new(process::random());
         options.tree.hash_seed = process::random();
         options.core.record_len_max = RECORD_LEN_MAX;
-        // The log core raises 0 to the shortest segment length that fits its records.
+        // 0 selects the shortest segment length that fits the log's records.
         options.core.segment_len = 0;
         let tree = DurableTree::over(Box::new(ring), options, Box::new(clock::wall));
         Ok(Self { tree: tree.map_err(|error| failed(error.into()))?, directory: directory.to_owned() })

@@ -11,8 +11,8 @@ use crate::replica::{LearnerRank, Replica};
 use crate::server::peers::{Peers, SendQueue};
 use crate::time::Instant;
 
-/// Once this many learners have metrics, only voters are added. The limit is needed because with
-/// `zoo.quorum.acceptUnknown`, peers choose their own ids.
+/// Once this many learners have metrics, a further learner gets metrics only if it is a voter. Without the limit, peers
+/// could create any number of metrics, because with `zoo.quorum.acceptUnknown` they choose their own ids.
 const LEARNERS_MAX: usize = 32;
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerFigures, Probe)>);
 struct Probe {
     link: Option<LinkId>,
     pushed_bytes: u64,
-    /// A position in the outgoing bytes, and when it was queued.
+    /// The sampled byte of the send queue: its offset in the connection's output, and when it was queued.
     unsent: Option<(u64, Instant)>,
     /// A proposal, and when it was sent.
     unacked: Option<(Zxid, Instant)>,

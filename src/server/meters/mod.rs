@@ -1,4 +1,5 @@
-//! Metrics of the write path that only `mntr` and the HTTP interfaces report. They exist only if one is enabled.
+//! Metrics of the write path that only `mntr` and the HTTP interfaces report. They are collected only if `mntr` or an
+//! HTTP interface is enabled.
 //!
 //! The replica's event loop (`replica_shell`) updates them once per turn or batch. It reuses timestamps that it already
 //! has, so they need no extra clock reads.
@@ -102,7 +103,8 @@ impl Meters {
         }
     }
 
-    /// Resets all values (`srst`). `removed` has the values of all threads since the previous reset.
+    /// Resets all values (`srst`). `removed` holds the values that this reset clears on all threads. They are added to
+    /// `before_reset`.
     pub(super) fn reset(&mut self, mut removed: Recorded) {
         if let Some(earlier) = &self.before_reset {
             removed.add_earlier(earlier);

@@ -1,8 +1,9 @@
 //! Limits the total size of the send queues of non-voting learners, separately for observers and for servers that no configuration names.
 //!
 //! Each connection queues its own copy of every proposal or commit. Many learners that do not read would therefore
-//! multiply the memory of each write, even with a limit per connection. So all learners of one rank (observer or
-//! unknown server) share a budget. They never use the budget of a higher rank.
+//! multiply the memory of each write, even with a limit per connection. So all observers share one budget, and all
+//! unknown servers share another. Unknown servers cannot use the observers' budget, and neither group affects the
+//! limits of voters.
 
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;

@@ -1,4 +1,5 @@
-//! The queue of events from peer sockets to the replica, on the same executor. The shell drains it every turn.
+//! The queue of events from the peer sockets to the replica, which runs on the same executor. The replica's event loop
+//! (its shell) drains the queue in every turn.
 //!
 //! A reader task pushes its data and waits until the shell has taken it. So each socket has at most one read in the
 //! queue. This back-pressure keeps a peer from filling the memory.
@@ -60,7 +61,7 @@ impl Events {
         std::mem::take(&mut *self.queue.borrow_mut())
     }
 
-    /// Discards the pending events of abandoned links.
+    /// Discards the pending events of links that the replica has closed.
     pub(super) fn forget_links(&self, is_given_up: impl Fn(LinkId) -> bool) {
         self.queue.borrow_mut().retain(|event| match event {
             Event::LinkOpened(link, _)
@@ -72,7 +73,7 @@ impl Events {
         });
     }
 
-    /// Discards the pending events of an abandoned dial.
+    /// Discards the pending events of a connection attempt to the leader that was canceled or replaced.
     pub(super) fn forget_dial(&self, dial: DialId) {
         self.queue.borrow_mut().retain(|event| match event {
             Event::LeaderConnected(of) | Event::LeaderBytes(of, _) | Event::LeaderLost(of) => *of != dial,

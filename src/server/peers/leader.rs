@@ -31,7 +31,7 @@ const WHOLE_PAUSES: u32 = 5;
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// How often a throttled reader checks whether it is still throttled.
+/// How often the reader task checks, during a pause between two reads, whether `read_pause` has changed.
 const SLOW_READ_STEP: Duration = Duration::from_millis(50);
 
 pub(super) struct Leader {

@@ -120,7 +120,7 @@ impl Links {
             match listener.accept().await {
                 Ok(accepted) => {
                     self.opened(Rc::new(Stream::adopt(accepted)));
-                    // Wait until the replica has seen this link: it limits the number of links by closing some.
+                    // Accept no more until the replica has seen this link, so that it can close excess links first.
                     self.events.taken().await;
                 }
                 Err(error) => {

@@ -191,8 +191,8 @@ impl Peers {
     }
 }
 
-/// Opens the election port, with the configured retries: in a container the server's own name may not resolve yet.
-/// Blocks the calling thread.
+/// Opens the election port, and blocks the calling thread meanwhile. Retries as often as configured, because in a
+/// container the server's own host name may not resolve yet.
 pub(super) fn open_election_port(options: &PeerOptions) -> Result<Vec<Listener>, BindError> {
     address::election_binds(options, options.own.as_ref())
         .iter()

@@ -244,7 +244,7 @@ impl Outbox {
             match start() {
                 Ok(Some(stream)) => break stream,
                 Ok(None) => {
-                    // No stream is free, which is not the learner's fault. Report progress to avoid its timeout.
+                    // All streams are in use. Report progress, so that the learner is not timed out for this wait.
                     self.tell_progress(told, false);
                     sleep(START_PAUSE).await;
                 }

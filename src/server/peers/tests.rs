@@ -372,7 +372,7 @@ fn a_connection_that_breaks_while_dials_still_wait_is_asked_for_again() {
         let options = PeerOptions { connect_timeout: CONNECT_TIMEOUT, ..options(1, &members) };
         let server = Server::start(options, vec![own]);
         server.notify(9, b"vote");
-        // Each round starts a connection attempt that is still pending when the next connection opens and closes.
+        // Each iteration makes the server dial the silent host. That dial is still pending in the next iteration.
         for _ in 0..4 {
             let mut other = Other::dial(own_port, 9, their_port).await;
             assert_eq!(other.vote().await.as_deref(), Some(&b"vote"[..]));

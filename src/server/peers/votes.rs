@@ -1,12 +1,14 @@
 //! The election port: one connection to each other member, over which votes go both ways (`QuorumCnxManager`).
 //!
-//! - The server with the larger id opens the connection. The other server dials only to be dialed back.
+//! - The server with the larger id opens the connection. The server with the smaller id dials only to ask the other
+//!   one to dial back.
 //! - A new vote replaces an unsent one. The last sent vote is repeated on a new connection, because it may have been
 //!   lost.
-//! - While a vote is pending, its recipient is redialed with a growing pause. So a returning server always receives the
-//!   current vote first.
-//! - Everything is bounded, and the cost of a peer's input is proportional to its size. Frames are at most 512 KiB, and
-//!   only the newest [`BURST_MAX`] votes of each read count. Handshakes time out and are limited to [`HANDSHAKES_MAX`].
+//! - While a vote is pending, its recipient is redialed with a growing pause. When an unreachable server comes back,
+//!   the first vote that it receives is therefore the current one.
+//! - A peer can use only a bounded amount of memory, and the work for its input is proportional to the input's size.
+//!   Frames are at most 512 KiB. If one read returns many votes, only the newest [`BURST_MAX`] are processed.
+//! - Handshakes time out, and at most [`HANDSHAKES_MAX`] can be pending.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -73,7 +75,7 @@ pub(super) struct Votes {
     events: Rc<Events>,
     /// The open ports.
     ports: RefCell<Vec<Port>>,
-    /// The configured addresses. `ports` catches up with them asynchronously.
+    /// The configured listen addresses. After they change, a background task updates `ports` to match.
     binds: RefCell<Vec<Bind>>,
     peers: RefCell<BTreeMap<ServerId, Peer>>,
     /// Connections whose handshake is pending, with their numbers, oldest first.
@@ -122,7 +124,7 @@ struct Connection {
 enum Dialled {
     /// The connection is established.
     Connected,
-    /// The other server dials back.
+    /// This server has the smaller id, so it only sent its handshake. The other server will dial back.
     Announced,
 }
 
@@ -267,7 +269,7 @@ impl Votes {
         loop {
             let (dials, may_dial) = {
                 let mut peers = self.peers.borrow_mut();
-                // If the server was removed and added again, another task dials it.
+                // Exit if the server was removed. If it was added again since, a newer task dials it.
                 let Some(peer) = peers.get_mut(&to).filter(|peer| peer.is_dialled_by(&hurry)) else { return };
                 if peer.connection.is_some() || peer.unsent.is_none() {
                     peer.dialler = None;
@@ -613,7 +615,8 @@ impl Votes {
         Ok(count)
     }
 
-    /// Handles a closed connection. Redials unless it was replaced, because the last vote may have been lost.
+    /// Handles a closed connection. Unless a newer connection has replaced it, dials the peer again, because the last
+    /// vote may have been lost.
     fn ended(self: &Rc<Self>, id: ServerId, connection: &Rc<Connection>, error: Option<&io::Error>) {
         connection.stream.shutdown();
         if !self.is_current(id, connection) {

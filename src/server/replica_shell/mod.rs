@@ -67,7 +67,8 @@ pub(super) struct EnsembleWiring {
     pub(super) doorman: Sender<ClientPlaces>,
 }
 
-/// Maximum tick interval in an ensemble, for votes and links. The replica can request an earlier tick.
+/// Maximum interval between two ticks of an ensemble member. Ticks drive the timeouts of elections and peer
+/// connections. The replica can request an earlier tick.
 const MEMBER_TICK: Duration = Duration::from_millis(50);
 
 /// Runs the replica until the server stops or the log fails.
@@ -120,7 +121,7 @@ struct Shell {
     /// The interval between the log's ticks, and the time of the next tick.
     log_tick: Duration,
     next_log_tick: Instant,
-    /// The role that was last published for health checks, and when the replica's condition is next published.
+    /// The role that was last published for health checks, and the time at which the next update is due.
     published: (Standing, Instant),
     /// The replica gets no tick before this instant.
     quiet_until: Instant,
@@ -178,7 +179,7 @@ impl Shell {
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
         let peers = self.output.peers.as_ref();
-        // A member's timers fire only on a tick. While ticks are suppressed, waking for a timer would spin this loop.
+        // A member's timers fire only on a tick. Ignore them while ticks are suppressed, or this loop would spin.
         let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
@@ -186,7 +187,7 @@ impl Shell {
         if let Some(meters) = &mut self.output.meters {
             meters.end_turn(&self.replica, peers, self.woken, done);
         }
-        // Yield now and then: the log thread and a shard on this task can supply so much work that it never waits.
+        // Yield now and then. With steady work from the log thread or a shard, this task would starve other tasks.
         let gave_way = self.shift.worked(done.since(self.woken)).await;
         let mut has_waited = false;
         let arrived = poll_fn(|cx| {
@@ -203,7 +204,7 @@ impl Shell {
             return ControlFlow::Break(());
         }
         if !has_waited && !gave_way && peers.is_some() {
-            // Peer sockets are polled only while this task waits, and a busy replica never waits.
+            // The executor polls peer sockets only when this task waits or yields. It has done neither, so yield.
             yield_now().await;
         }
         ControlFlow::Continue(())

@@ -183,7 +183,8 @@ impl Output {
         }
     }
 
-    /// Lets the shards answer clients until `until`. The grant is ordered after all earlier messages to them.
+    /// Lets the shards answer clients until `until`. A shard processes all earlier messages from the replica before it
+    /// uses the new lease.
     pub(super) async fn grant_lease(&mut self, until: Instant) {
         if std::mem::replace(&mut self.lease, until) != until && self.shared.lease.grant(until) {
             for shard in &self.shards {

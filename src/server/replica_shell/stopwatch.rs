@@ -141,7 +141,7 @@ impl Stopwatch {
         self.figures.add(Counter::SlowSyncs, 1);
     }
 
-    /// Adds these metrics to the answer to `question`. `srst` then resets them.
+    /// Adds these metrics to the answer to `question`. If the question comes from `srst`, also resets them.
     pub(super) fn add_to(&mut self, question: Question, gathered: &mut Gathered) {
         let expired = gathered.replica.expired_count;
         let mismatches = gathered.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);

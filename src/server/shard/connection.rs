@@ -76,7 +76,8 @@ pub(super) enum Stage {
     Connecting,
     /// The session is established.
     Open,
-    /// Its session has moved to another server at this instant ([`ToShard::Left`](crate::replica::message::ToShard::Left)).
+    /// The session moved to another server at the given time
+    /// ([`ToShard::Left`](crate::replica::message::ToShard::Left)).
     Left(Instant),
     /// No more requests are executed. The connection closes once the pending ones are answered.
     Finishing,
@@ -209,7 +210,7 @@ pub(super) struct Connection {
     pub(super) is_dirty: bool,
     /// When responses were last written to the socket.
     pub(super) given: Instant,
-    /// When the pending new session was requested; `None` if a session is being resumed.
+    /// When the client asked for a new session, until that session is open. `None` if the client resumes a session.
     pub(super) session_asked: Option<Instant>,
     /// When the client was last active, and the latest such time that was reported to the replica.
     pub(super) heard: Instant,
@@ -402,7 +403,8 @@ impl Connection {
         self.enqueue(Queued::Write { xid, op, len: body_len + self.identities.bytes(), received });
     }
 
-    /// The next bytes for the socket: plaintext responses or TLS records. Shared events are counted in `stats` here.
+    /// The next bytes for the socket: plaintext responses or TLS records. This may copy shared watch events into the
+    /// output, and then counts them as sent in `stats`.
     pub(super) fn unsent(&mut self, auth: &auth::Options, stats: &mut ShardStats) -> &mut Vec<u8> {
         if self.deferred.is_some() {
             let copied = Deferred::advance(&mut self.deferred, &mut self.out, &self.identities, auth);
@@ -429,7 +431,8 @@ impl Connection {
         }
     }
 
-    /// Updates the shard's load with this connection's backlog. Shared events are counted separately.
+    /// Updates the shard's load with this connection's backlog. That excludes watch events that are shared with other
+    /// connections, because the load counts those only once.
     pub(super) fn book_held(&mut self) {
         let deferred = self.deferred.as_ref().map_or(0, |deferred| deferred.own_bytes());
         let now = self.out.len() + deferred + self.in_writer + self.read_ahead;

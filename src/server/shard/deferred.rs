@@ -1,9 +1,10 @@
 //! Connection output that refers to shared watch events instead of holding copies of them.
 //!
-//! One batch can cause millions of events: its changes times their watchers. So a large fan-out encodes each event
-//! once, into a [`Block`] that the watchers share. Each watcher records only which events it gets. When its socket is
-//! ready, it checks their ACLs and copies them, a slice at a time. Recording the events fixes their place in the
-//! connection's output, so responses never overtake events.
+//! One batch can cause millions of events, because each of its changes can have many watchers. So a large fan-out
+//! encodes each event once, into a [`Block`] that the watchers share. Each watcher records only which events it gets.
+//! When its socket is ready, the watcher checks the ACLs of these events and copies the events, a slice at a time. An
+//! event's position in the connection's output is fixed when the watcher records it, so later responses never overtake
+//! it.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -105,7 +106,7 @@ struct Slice<'a> {
 impl Slice<'_> {
     /// Appends the `events` that the client may see to `ready`. Returns those that are left for the next slice.
     fn copy(&mut self, block: &Block, mut events: Events, ready: &mut Vec<u8>) -> Events {
-        // Bit sets of indexes into `block.acls`. They fit into `Events`, because a block has at most one ACL per event.
+        // Bit sets of indexes into `block.acls`. `Events` has enough bits: a block has at most one ACL per event.
         let (mut checked, mut allowed): (Events, Events) = (0, 0);
         for at in positions(events) {
             let (range, acl) = &block.events[at];

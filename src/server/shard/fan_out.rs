@@ -30,14 +30,14 @@ const EVENT_BYTES: usize = 32;
 /// for just one event keeps the whole burst in memory.
 const BURST_BYTES_MAX: usize = 256 << 10;
 
-/// The events of one batch. Some may be pending: call [`State::tell_pending`] before a response is added to a
-/// connection, and [`State::fire_pending`] before any watch is set or removed.
+/// The watch events of one batch. Some events may be held back until their burst fires. So call [`State::tell_pending`]
+/// before a response is added to a connection, and [`State::fire_pending`] before any watch is set or removed.
 #[derive(Default)]
 pub(super) struct FanOut<'c> {
     hearers: Hearers,
     /// A reusable list of one change's watchers.
     hearing: Vec<Watcher>,
-    /// Present once the turn's budget is used up.
+    /// The changes that wait for their burst. `None` until this turn reaches its limit for firing changes one by one.
     pending: Option<Box<Pending<'c>>>,
 }
 
@@ -93,7 +93,7 @@ impl State {
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
-        // Every watcher may have a response in this batch. To bound the copying, fire the whole burst at the limit.
+        // Every watcher may have a response and so need its own copies. Past the limit, fire the whole burst instead.
         if pending.taken_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }

@@ -69,7 +69,7 @@ impl Shard {
         });
     }
 
-    /// Sends this shard's part of an answer that lists the watches.
+    /// Lists this shard's watches for `wchc`, `wchp` or `wchs`, and sends the list to the replica.
     pub(super) async fn tell_watches(self: Rc<Self>, ask: Ask) {
         let mut watched = WatchList::default();
         while self.state.borrow_mut().list_watches(&mut watched) {
@@ -140,7 +140,7 @@ impl State {
         self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
     }
 
-    /// Adds a slice to `watched`, and returns whether more remain.
+    /// Copies the next portion of the shard's watches into `watched`, and returns whether more remain.
     fn list_watches(&mut self, watched: &mut WatchList) -> bool {
         watched.add_slice(&self.watches, |watcher| Some(self.connections.get_mut(watcher.0)?.session))
     }

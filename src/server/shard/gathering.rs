@@ -94,8 +94,8 @@ impl Gathering {
         admin::answer(self.word, &self.finish().status)
     }
 
-    /// Adds the metrics of the HTTP interfaces to `mntr`. `srst` does not reset them, because Prometheus's counters
-    /// must not decrease.
+    /// Adds the metrics of the HTTP interfaces to `mntr`. `srst` does not reset these metrics, because Prometheus's
+    /// counters must not decrease.
     fn add_http_figures(&mut self) {
         if let Some(figures) = self.http_figures.as_ref().filter(|_| self.word == Word::Mntr) {
             self.status.monitor.figures.merge(&figures.lock().unwrap_or_else(PoisonError::into_inner));

@@ -64,7 +64,7 @@ impl State {
         password: Password,
         now: Instant,
     ) {
-        // A connection that was displaced or closed meanwhile stays closed.
+        // Ignore a connection that was closed meanwhile, for example because another one took over its session.
         let Some(connection) = self.connection(id).filter(|connection| connection.stage == Stage::Connecting) else {
             return;
         };

@@ -69,8 +69,8 @@ impl State {
         self.shed(options);
     }
 
-    /// Takes the connections without a session from the flush list. Their output needs no lease, so that health checks
-    /// with four-letter commands do not have to wait.
+    /// Removes the connections without a session from the flush list, and returns their slots. They may be flushed even
+    /// without a lease, so that health checks with four-letter commands do not have to wait.
     pub(super) fn take_dirty_without_session(&mut self) -> Vec<u32> {
         let has_no_session =
             |slot: &mut u32| self.connections.get_mut(*slot).is_some_and(|own| own.session == SessionId::NONE);
@@ -107,7 +107,7 @@ impl Shard {
         state.is_silent |= now > state.lease && now > lease.until() && now > lease.await_next();
     }
 
-    /// Handles a renewal. All earlier messages from the replica have been processed.
+    /// Handles a renewal of the lease. The caller must have processed all earlier messages from the replica.
     pub(super) fn lease_renewed(&self, now: Instant) {
         self.state.borrow_mut().is_silent = false;
         self.hold_answers(now);

@@ -88,12 +88,12 @@ impl Load {
     /// Records that a connection's backlog changed from `before` to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
-        // A decrease is added as a wrapped number. The total itself may wrap around, but only briefly.
+        // A decrease is added with wrapping arithmetic. The total itself may wrap around, but only briefly.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }
 
-/// The approximate memory of an ACL, without its index.
+/// The approximate memory of an ACL, excluding its lookup index for permission checks.
 fn acl_bytes(acl: &AclEntry) -> usize {
     size_of::<AclEntry>() + acl.list.as_bytes().len()
 }

@@ -108,7 +108,8 @@ pub(super) enum ToShardInbox {
     Replica(ToShard),
     /// A new connection and the kind of port that accepted it.
     Accepted(Accepted, Door),
-    /// A connection from the web console, with the identities that its user has proved. It is not counted yet.
+    /// A connection from the web console, with the identities that its user has proved. It has not passed the acceptor,
+    /// so the shard must add it to the connection counts.
     Authenticated(Accepted, Vec<Id<'static>>),
     /// A survey for the web console, and the channel for its result.
     Survey(Survey, oneshot::Sender<Findings>),
@@ -357,8 +358,8 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // `newest` can decrease during the wait. No shard serves the version `goal` after that, so it is enough to
-            // reach the lower zxid.
+            // `newest` can decrease during the wait. If it does, no shard serves the version `goal` any longer, so it
+            // is enough to reach the new value of `newest`.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -425,7 +426,7 @@ impl Shard {
         if state.dirty.is_empty() {
             state.dirty = dirty;
         }
-        // The sender runs after all ready readers, so its batch includes their requests.
+        // The sending task runs after all ready reader tasks, so its batch also includes their requests.
         if send && let Some(sender) = &state.sender {
             sender.wake_by_ref();
         }
@@ -597,7 +598,7 @@ impl State {
     /// Closes the connections with the largest backlogs until the total is within the limit.
     fn shed(&mut self, options: &ShardOptions) {
         while self.load.is_too_much() {
-            // Closing connections release their backlog anyway.
+            // Skip connections that are already closing, because they will release their backlog anyway.
             let staying = self.connections.iter_mut().filter(|(_, connection)| connection.stage != Stage::Ending);
             let held = staying.map(|(_, connection)| {
                 connection.book_held();
@@ -650,7 +651,7 @@ impl State {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // Responses that wait for the lease must not be sent either, because the session has ended.
+        // Without a lease, discard the responses instead of holding them, because the session has ended.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -680,7 +681,7 @@ impl State {
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage == Stage::Open {
                 if connection.waits_for_disk() || connection.is_alive_while_held(now) {
-                    // Count the client as alive: a slow disk, leader or quorum keeps its pings unread in the socket.
+                    // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
                     connection.heard = now;
                 } else if connection.back_pressure().has_unread_heartbeat(|| connection.has_unread_news()) {
                     // Also alive: the client reads slowly, so its input is not read, but new data has arrived.
@@ -701,9 +702,10 @@ impl State {
     /// has a session and has been silent for the session timeout plus `patience`.
     ///
     /// In the second case the session must still be alive, because the replica would have closed the connection if the
-    /// session had expired. So the client has moved to another server, and this server never saw it disconnect. Without
-    /// this check, the old connection would stay open forever and count towards `maxClientCnxns`. The replica is not
-    /// notified of the close, so the session continues on the other server.
+    /// session had expired. A live session with a silent connection means that the client has moved to another server,
+    /// and that this server never saw it disconnect. Without this check, the old connection would stay open forever and
+    /// count towards `maxClientCnxns`. The replica is not notified of the close, so the session continues on the other
+    /// server.
     fn close_silent(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));

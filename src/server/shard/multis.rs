@@ -61,9 +61,9 @@ impl Multis {
 }
 
 impl State {
-    /// Stops counting the multis of closed connections towards the in-flight limit. This happens at the next batch or
-    /// tick and not at the close, because the replica still has to process these multis. Otherwise clients could bypass
-    /// the limit by disconnecting.
+    /// Stops counting the multis of closed connections towards the in-flight limit. This is called at the next batch or
+    /// tick, because the replica still has to process these multis. If they stopped counting as soon as the connection
+    /// closed, clients could bypass the limit by disconnecting.
     pub(super) fn release_abandoned_multis(&mut self) {
         self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
     }

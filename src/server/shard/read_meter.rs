@@ -1,4 +1,5 @@
-//! Metrics of reads that only `mntr` and the HTTP interfaces report. A shard records them only if one is enabled.
+//! Metrics of reads that only `mntr` and the HTTP interfaces report. A shard records them only if `mntr` or an HTTP
+//! interface is enabled.
 
 use std::time::Duration;
 

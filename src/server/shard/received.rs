@@ -28,8 +28,8 @@ impl Received {
         self.bytes.len() - self.taken
     }
 
-    /// The memory that the unhandled bytes occupy, or 0 for a small buffer. A few bytes can keep a large buffer
-    /// allocated.
+    /// The memory that counts towards the shard's limit; 0 if the buffer is empty or small. It can exceed the number of
+    /// unhandled bytes, because a few bytes can keep a large buffer allocated.
     pub(super) fn held_bytes(&self) -> usize {
         if self.len() == 0 || self.bytes.capacity() <= UNCOUNTED_BYTES {
             return 0;

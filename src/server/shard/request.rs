@@ -147,7 +147,7 @@ fn argument_of(word: Word, rest: &[u8]) -> Option<&[u8]> {
     rest.get(..if word == Word::Stmk { STMK_ARGUMENT_LEN } else { 0 })
 }
 
-/// Returns what to do instead of handling the connection's next request, if anything.
+/// Returns `Pause` or `Close` if the connection's next request must not be handled now, and `None` otherwise.
 fn interruption(connection: &mut Connection) -> Option<Flow> {
     match connection.stage {
         Stage::Ending => Some(Flow::Close),
@@ -321,7 +321,7 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write like `ReadOnlyRequestProcessor`. After a pending `closeSession`, send no response.
+            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does, unless it follows a `closeSession`.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
@@ -376,8 +376,8 @@ impl State {
             Ok(new) => {
                 let err = match connection.identities.add(new) {
                     Ok(()) => ErrorCode::OK,
-                    // Keep the connection, because its other credentials are valid. Otherwise the client would
-                    // reconnect with all of them forever.
+                    // Keep the connection, because its other credentials are valid. If it were closed, the client would
+                    // reconnect, resend the same credentials and fail again, forever.
                     Err(TooMany { is_first }) => {
                         self.stats.auth_failed += 1;
                         if is_first {

@@ -70,7 +70,8 @@ impl Rounds {
         self.bytes >= ROUND_BYTES
     }
 
-    /// Whether this connection was admitted although the round is full. An admission is valid for one response.
+    /// Whether this connection was admitted from the line, and so may produce a large response although the round is
+    /// full. The call uses up the admission.
     pub(super) fn take_turn(&mut self, slot: u32) -> bool {
         let turn = self.turns.iter().position(|turn| *turn == slot);
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
@@ -104,9 +105,9 @@ impl Rounds {
 }
 
 impl State {
-    /// Marks the round as full after a long read. If the connection has more requests, it joins the line of waiting
-    /// connections instead of just yielding. If it only yielded, it would bypass the line: it would run in every round,
-    /// in addition to the connection that the round admits.
+    /// Marks the round as full after a long read. If the connection has more requests, it must join the line of waiting
+    /// connections. Just yielding would let it bypass the line and run in every round, in addition to the connection
+    /// that the round admits.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {

@@ -1,8 +1,8 @@
 //! TLS on a client connection: the handshake and decryption. [`super::secured`] encrypts the responses.
 //!
-//! Bounds:
+//! These limits bound the resources that TLS clients can use:
 //! - [`TlsOptions`] limits the duration of handshakes and their number over all shards.
-//! - [`Handshakes`](super::handshakes::Handshakes) runs few handshake steps at a time.
+//! - [`Handshakes`](super::handshakes::Handshakes) runs only a few handshake steps before it lets other tasks run.
 //! - rustls buffers one incoming record, or one handshake message of at most 64 KiB.
 
 use std::rc::Rc;

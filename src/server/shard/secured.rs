@@ -15,7 +15,7 @@ use crate::tls::session::RECORD_MAX;
 /// the limit.
 pub(super) const SEAL_MAX: usize = 256 << 10;
 
-/// A connection's TLS session and its unsent records. A writer task runs while there are any.
+/// A connection's TLS session and its unsent records. A writer task runs as long as records are unsent.
 #[derive(Debug)]
 pub(super) struct Secured {
     session: Box<Session>,

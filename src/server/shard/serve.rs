@@ -352,7 +352,7 @@ impl Shard {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // Wake the reader task, because after `closeSession` the client may neither send nor disconnect. That task
+            // Wake the reader task, which could wait forever if the client stays idle after `closeSession`. That task
             // removes the connection and its watches before the client sees the close.
             connection.stream.shutdown_read();
         } else {
@@ -377,7 +377,7 @@ impl Shard {
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
-                // Free the spare capacity, which can equal the length: a slow client may hold the buffer for long.
+                // Free the spare capacity, up to half of the buffer, because a slow client may keep the buffer long.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
                 connection.book_held();

@@ -43,7 +43,7 @@ impl Turn {
         }
     }
 
-    /// Sets the ready time of all responses so far.
+    /// Records `now` as the time at which this turn's responses so far became ready to send.
     pub(super) fn ready(&mut self, now: Instant) {
         self.answered.iter_mut().for_each(|answered| answered.ready = now);
     }

@@ -10,8 +10,8 @@ const SLICE_WORK: usize = 4096;
 /// The approximate memory of a formatted watch, without its path.
 const ENTRY_BYTES: usize = 64;
 
-/// Watched paths with their sessions. The whole list uses only three allocations. Another thread frees it, and freeing
-/// many small allocations would keep the shard's allocator locked.
+/// Watched paths with their sessions. The whole list uses only three allocations, because another thread frees it.
+/// Freeing many small allocations from there would keep the shard's allocator locked.
 #[derive(Debug, Default)]
 pub(super) struct WatchList {
     text: String,

@@ -15,7 +15,7 @@ use crate::tree::{self, AclId};
 use crate::wire::jute::Reader;
 use crate::wire::txn::{TxnDigest, TxnHeader};
 
-/// The number of the open ACL.
+/// The ACL number that a dump shows for the open ACL (`world:anyone` with all permissions).
 const OPEN_LIST: u32 = u32::MAX;
 
 /// Shows the items of one log file and returns whether it is valid. A torn tail counts as valid.

@@ -120,7 +120,7 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // Prefer Apache's original files: it cannot truncate uncommitted records that the import put in our snapshot.
+    // Prefer the imported files. Our snapshot may include uncommitted changes, which Apache could not truncate.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -178,8 +178,9 @@ fn convert(
     log.finish()
 }
 
-/// Copies the snapshot and the valid log records from the Apache folder that was imported, provided that they still
-/// produce our state at `last`. Returns the number of records after the snapshot, or `None` if nothing was written.
+/// Copies the snapshot and the valid log records from the Apache folder that our data was imported from. It does so
+/// only if they still produce our state, with the zxid `last` and the same `digest`. Returns the number of records
+/// after the snapshot, or `None` if nothing was written.
 fn copy_imported(
     Imported { snapshots, logs }: Imported<'_>,
     (last, digest): (Zxid, u64),
@@ -260,8 +261,9 @@ impl LogWriter {
         put_record(&mut *self.out, payload).map_err(write_failed(&self.name))
     }
 
-    /// If the log lacks the snapshot's last transaction, writes a failed transaction with that zxid. Apache never
-    /// replays this placeholder.
+    /// Makes sure that the log begins with the snapshot's zxid, so that Apache can truncate back to the snapshot. If
+    /// our log lacks that record, a failed transaction with this zxid is written as a placeholder. Apache never replays
+    /// it.
     fn ensure_base(&mut self) -> Result<(), ExportError> {
         if self.last >= self.base {
             return Ok(());

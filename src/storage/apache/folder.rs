@@ -38,7 +38,7 @@ pub struct Options {
     pub tree: tree::Options,
     /// What to do about damage.
     pub damage: Damage,
-    /// Whether a log without a snapshot is trusted to hold the whole history (`snapshot.trust.empty`).
+    /// Whether a log is assumed to hold the whole history if the folder has no snapshot (`snapshot.trust.empty`).
     pub trusts_empty: bool,
 }
 
@@ -182,9 +182,10 @@ struct Folder<'a> {
 #[derive(Default)]
 struct Start {
     snapshot: Option<(Zxid, String)>,
-    /// The newest change that the fuzzy snapshot may contain.
+    /// The zxid of the newest change that the snapshot may contain. Apache's snapshots are fuzzy, so this can be later
+    /// than the zxid in the file name.
     newest: Zxid,
-    /// The zxid of a newer snapshot that was skipped, and its damage.
+    /// The zxid of a newer snapshot that was skipped because it is damaged, and the error that describes the damage.
     passed_over: Option<(Zxid, StorageError)>,
 }
 
@@ -196,7 +197,7 @@ impl Folder<'_> {
         let last = found.tree.view().zxid();
         match found.digests {
             Digests { last_matches: Some(false), matched: None } => Err(ReadError::Diverged { last }),
-            // The last match was in an earlier epoch. The end of that epoch may be missing, which zxids cannot show.
+            // Digests last matched in an earlier epoch. Its last records may be lost without a visible gap in zxids.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
                 let doubt = format!(
@@ -230,7 +231,9 @@ impl Folder<'_> {
         self.read(Damage::CutAt(cut), Zxid::MAX)
     }
 
-    /// Replays the log on the newest snapshot that has no change after `newest_max`.
+    /// Replays the log on the newest snapshot that has no change after `newest_max`. Loading a fuzzy snapshot leaves
+    /// out the znodes that the replay is expected to create. If the log turns out to have a gap, the replay may not
+    /// create them, so the snapshot is loaded a second time.
     fn read(&mut self, damage: Damage, newest_max: Zxid) -> Result<Option<Found>, ReadError> {
         let cut = if let Damage::CutAt(cut) = damage { cut } else { Zxid::MAX };
         let mut followed_through = self.log_end.min(cut);
@@ -239,15 +242,16 @@ impl Folder<'_> {
             let mut replay = Replay::new(applied, damage, start.passed_over.as_ref().map(|(zxid, _)| *zxid));
             replay.run(self.logs, &self.log_names, self.progress)?;
             match replay.gap.filter(|gap| start.newest > *gap && followed_through > *gap) {
-                // Replay cannot recreate snapshot znodes that date from the log's gap. Read again and keep them.
+                // The log has a gap. Load the snapshot again, and keep the znodes created after the gap began.
                 Some(gap) => followed_through = gap,
                 None => return self.finish(start, replay).map(Some),
             }
         }
     }
 
-    /// Loads the newest valid snapshot up to `cut`, or an empty tree if the log is trusted to be complete. Assumes that
-    /// the log is complete from the snapshot through `followed_through`.
+    /// Loads the newest valid snapshot whose zxid is at most `cut` and that has no change after `newest_max`. Without a
+    /// snapshot, starts from an empty tree if `trusts_empty` is set. Znodes created after the snapshot's zxid and up to
+    /// `followed_through` are left out, because the caller expects the log to create them.
     fn start(
         &mut self,
         cut: Zxid,
@@ -284,22 +288,22 @@ impl Folder<'_> {
         Ok(Some((Applied::new(Tree::new(self.options.tree), BTreeMap::new()), Start::default())))
     }
 
-    /// Judges whether the replayed state is complete.
+    /// Builds the result, and lists every sign that the replayed state may be incomplete.
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // The older snapshot is unusable if the log after it has a gap. Only a member goes on: the leader fills it.
+            // A gap in the log after the older snapshot is fatal, except on a member: its leader will fill the gap.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "an older snapshot cannot replace the damaged one");
                 return Err(damage.into());
             }
-            // Check that replay reached the damaged snapshot's state: a leader's snapshot may hold unlogged changes.
+            // The log may not rebuild the damaged snapshot: a snapshot from a leader can hold unlogged changes.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
-        // A member of a new ensemble has no log yet. Report no doubt for it, or it would not be allowed to vote.
+        // A missing log is normal on a member of a new ensemble. Reporting a doubt would keep it from voting.
         let is_unused_member = self.options.damage == Damage::StopBefore
             && last.counter() == 0
             && start.newest.counter() == 0
@@ -337,14 +341,14 @@ impl Folder<'_> {
 
 /// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
 /// Returns their number. Fails if some of them are really TTL znodes, which look like ephemerals when extended types
-/// are disabled.
+/// are disabled. The `ephemeralOwner` of a TTL znode starts with 0xff and 16 zero bits.
 pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // A TTL owner is 0xff and 16 zero bits. Server 255's session ids do not match: a timestamp follows their 0xff.
+    // Session ids of server 255 also start with 0xff, but are not mistaken for TTLs: a timestamp follows that byte.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

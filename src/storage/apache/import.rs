@@ -1,8 +1,8 @@
 //! Writes an imported state to our empty folder.
 //!
-//! The state is installed like a snapshot from a leader. Renaming the first segment is the commit point. If the power
-//! fails before that, our folder has no data, and the next start repeats the import. The epochs are saved first, so
-//! that the server cannot forget an epoch that it has promised to a leader.
+//! The state is installed like a snapshot from a leader. The import takes effect when the first log segment gets its
+//! final name. If the power fails before that, our folder has no data, and the next start repeats the import. The
+//! epochs are saved before the state, so that the server cannot forget an epoch that it has promised to a leader.
 
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};
@@ -28,11 +28,13 @@ pub struct Import {
     pub found: Found,
     /// The epochs, if the server is an ensemble member.
     pub epochs: Option<Epochs>,
-    /// The summary of the source folder, for `origin`.
+    /// The summary of Apache's folder. It is saved in the `origin` file, so that a later start can tell whether Apache
+    /// has run since the import.
     pub apache: Standing,
 }
 
-/// Installs the state. `log` is our log, which must be empty. `log_ids` are random.
+/// Installs the state. `log` is our log, which must be empty. `log_ids` are two random ids: the first for that empty
+/// log, and the second for the log that follows the imported state.
 ///
 /// # Errors
 /// If the disk fails. Our folder then has all of the data or none.

@@ -1,7 +1,8 @@
 //! Apache's own formats: the snapshot that a leader sends to a learner, and the files of a data folder.
 //!
 //! After a SNAP packet the leader sends its whole state (`SerializeUtils.serializeSnapshot`) and a signature
-//! (`LearnerHandler`). There is no header, checksum or digest, and the zxid is in the packet. A "list" is an ACL:
+//! (`LearnerHandler`). There is no header, checksum or digest, and the zxid is in the packet. In the layout below,
+//! "list" means an ACL:
 //!
 //! ```text
 //! i32 sessions, each: i64 id, i32 timeout in ms

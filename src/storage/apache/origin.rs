@@ -9,7 +9,7 @@
 //!      0    8  magic "zoorigin"
 //!      8    4  format version: 1
 //!     12    4  1 if there is a log record, else 0
-//!     16    8  the last zxid of our folder then
+//!     16    8  the last zxid of our folder when this file was saved
 //!     24    8  Apache's accepted epoch, or -1
 //!     32    8  its current epoch, or -1
 //!     40    8  the zxid of its newest snapshot
@@ -100,7 +100,8 @@ pub struct Origin {
     pub own: Zxid,
 }
 
-/// Means that the two folders had different states.
+/// The value of `Origin::own` if our folder and Apache's had different states when the `origin` file was saved. No real
+/// transaction has this zxid.
 pub const OTHER_STATE: Zxid = Zxid(-1);
 
 /// The end of our history.
@@ -139,7 +140,7 @@ pub enum Decision {
 pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
     let Some(own) = own else { return Decision::Apache };
     match origin {
-        // Apache has followed a newer leader, which may have truncated the log without adding to it.
+        // Apache has followed a newer leader. That leader may have truncated Apache's log without adding to it.
         Some(origin) if is_member && apache.current > origin.apache.current.max(Some(own.epochs.current)) => {
             Decision::Apache
         }
@@ -157,7 +158,7 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(_) if is_member => Decision::OwnInDoubt,
         Some(_) => Decision::Unknown,
         None if is_member => Decision::Own,
-        // There is no `origin` (an earlier release, or a power failure), but our folder is at least as new as Apache's.
+        // `origin` is missing after an upgrade or a power failure. Use our folder if it is not older than Apache's.
         None if own.zxid >= apache.last() && own.time_ms.is_none_or(|time_ms| time_ms >= apache.time_ms()) => {
             Decision::Own
         }

@@ -11,7 +11,7 @@ use crate::tree::{self, AclId, LoadError, Loader, Part, StatPersisted, Tree};
 use crate::wire::acl::{Acl, AclList, Id, Perms};
 use crate::wire::jute::{DecodeError, Reader};
 
-/// The server's own znodes.
+/// The root of the subtree that holds the server's own znodes.
 const PROC_PREFIX: &str = "/zookeeper";
 
 /// Size limits for the input.
@@ -88,7 +88,7 @@ pub struct SnapReader {
     followed_through: Zxid,
     /// Whether the body ends with the signature "BenWasHere".
     is_signed: bool,
-    /// The latest zxid of all stats.
+    /// The highest zxid in the stats of the znodes read so far, not counting the `/zookeeper` subtree.
     newest: Zxid,
     limits: Limits,
     loader: Loader,
@@ -96,7 +96,7 @@ pub struct SnapReader {
     sessions: BTreeMap<SessionId, i32>,
     lists: BTreeMap<i64, AclId>,
     closed_list: Option<AclId>,
-    /// Paths left out.
+    /// The paths of the znodes that are not loaded, because the replay of their transactions creates them.
     left_out: BTreeSet<Box<str>>,
     section: ReadSection,
     /// For a partly received ACL: the bytes scanned and the number of entries left.
@@ -154,7 +154,7 @@ impl SnapReader {
     }
 
     /// Creates a reader for a snapshot file. The caller replays transactions up to `followed_through`. Znodes created
-    /// after that zxid are kept.
+    /// after `followed_through` are loaded from the snapshot, because no replayed transaction would create them.
     pub fn of_file(options: tree::Options, zxid: Zxid, followed_through: Zxid, limits: Limits) -> Self {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
     }

@@ -1,7 +1,7 @@
 //! Replaces a stopped server's data with one of Apache's snapshot files, for the admin command `restore`.
 //!
-//! The state is installed like a leader's snapshot, and the replaced files are kept as they are after such an install.
-//! An ensemble member also gets a current epoch of zero, and a history id that is derived from the file
+//! The state is installed like a snapshot from a leader, and the replaced files are likewise kept for the operator. An
+//! ensemble member also gets a current epoch of zero, and a history id that is derived from the snapshot file
 //! ([`HistoryId::after_restore`]). As a result, the member follows only a leader that was restored from the same file.
 //!
 //! The caller keeps the file and the [`Plan`] until [`install`] has succeeded, and repeats that call after a crash.
@@ -48,7 +48,8 @@ pub struct State {
     hash: u64,
 }
 
-/// The decisions of one restore, which must not change if it is repeated.
+/// The ids that are chosen once for a restore. If a crash interrupts the restore, the next attempt must use the same
+/// ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The history id for a member.
@@ -88,12 +89,12 @@ impl State {
         if let Some(path) = RESERVED.into_iter().find(is_temporary) {
             return Err(unusable(format!("its znode {path} is not persistent")));
         }
-        // Set the tree's zxid, which the file stores at its end. Applying a failed transaction changes nothing else.
+        // Set the tree's zxid to the file's last zxid by applying a failed transaction, which changes nothing else.
         let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::ERROR };
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
         // Clear the configuration, which may list another ensemble's members. A member writes its own at startup.
         tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
-        // Withdraw the session password key: the file may have sessions whose passwords Apache created without it.
+        // Withdraw our session password key: the passwords of sessions that Apache created are not derived from it.
         tree.change_session_key(KeyChange::Withdraw);
         let mut applied = Applied::new(tree, sessions);
         end_lost_sessions(&mut applied).map_err(|error| unusable(error.to_string()))?;
@@ -112,7 +113,8 @@ impl State {
     }
 }
 
-/// A sum that changes when a client writes a persistent znode. It ignores the znodes that the server deletes by itself.
+/// A checksum of the tree that changes when a client writes a persistent znode. It ignores ephemeral, container and TTL
+/// znodes, because the server deletes those by itself.
 pub fn fingerprint(view: &View) -> u64 {
     let znodes = view.iter().filter(|znode| !znode.path().starts_with("/zookeeper/"));
     let stats = znodes.map(|znode| znode.persisted()).filter(|stat| stat.ephemeral_owner == 0);
@@ -120,7 +122,8 @@ pub fn fingerprint(view: &View) -> u64 {
     stats.map(|stat| hash([stat.czxid.0, stat.mzxid.0, stat.aversion.into()])).fold(0, u64::wrapping_add)
 }
 
-/// Replaces the state of `log`. `epochs` are those of a member. `log_id` is random, and is used if `log` is empty.
+/// Replaces the state of `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone server.
+/// `log_id` is a random id that is used only to open `log` if it is empty. The new log gets the id from `plan`.
 ///
 /// # Errors
 /// If the disk fails. The server must not start before a later call has succeeded.
@@ -149,7 +152,7 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // The new state must not run under the old history id. Unlike `epochs::save`, this fails on a full disk.
+        // The old history id must not stay in use. On a full disk this call fails, while `epochs::save` skips the id.
         epochs::save_history(disk, plan.history)?;
         epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
     }

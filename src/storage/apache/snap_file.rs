@@ -25,7 +25,7 @@ use crate::tree::{self, Tree};
 
 pub(super) const MAGIC: &[u8; 4] = b"ZKSN";
 pub(super) const HEADER_LEN: usize = 16;
-/// Follows each checksum.
+/// The string "/" with its length prefix, which follows each checksum in the file.
 const SEAL_END: &[u8] = b"\0\0\0\x01/";
 /// A checksum and "/".
 const SEAL_LEN: usize = 13;

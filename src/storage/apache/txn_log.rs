@@ -149,9 +149,9 @@ impl TxnLog {
         }
     }
 
-    /// Moves to the last byte of the invalid record that [`Self::look`] has examined, if its extent is known. The
-    /// record's data must be skipped, because it comes from a client and may look like another record. Returns whether
-    /// the record was written to its end.
+    /// Skips the invalid record that [`Self::look`] has examined: moves to its last byte, if the record's length can be
+    /// determined. The search for the next record must not look into this record's data, which comes from a client and
+    /// may resemble a record. Returns whether the invalid record was written completely.
     fn skip_bad_record(&mut self) -> bool {
         let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
         let (sum, Some(len)) = decode_head(head) else { return false };
@@ -228,8 +228,8 @@ impl TxnLog {
         Ok(Found::Record(len))
     }
 
-    /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to a few bytes before that byte. A record
-    /// may start there, because the upper half of its 64-bit checksum field is zero.
+    /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to a few bytes before that byte. The margin
+    /// is needed because a record begins with zeros: the upper half of its 64-bit checksum field is always zero.
     fn has_more(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         const ZEROS_BEFORE: usize = 8;
         loop {

@@ -14,7 +14,7 @@ pub(super) struct Activity {
     /// When the last frame was submitted.
     appended_at: Option<Instant>,
     has_appended_since_tick: bool,
-    /// The core was idle between the last two ticks.
+    /// Between the last two ticks, the core had no frame to write, and no snapshot was in progress at the last tick.
     has_rested: bool,
 }
 

@@ -83,7 +83,8 @@ impl BackgroundSlot {
         self.is_turn_due = true;
     }
 
-    /// Returns whether background work should be tried before the next frame, and clears that flag.
+    /// Returns whether background work should be tried before the next frame. Clears `is_turn_due`, so the work gets
+    /// only one such turn per frame.
     pub(super) fn take_turn(&mut self) -> bool {
         mem::take(&mut self.is_turn_due)
     }
@@ -152,8 +153,8 @@ impl LogCore {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // No completion signals the end of a pause, so ask the caller for another step. This is not needed while a
-        // frame is in flight, because the frame's completion triggers the next step.
+        // During a pause of background work, no completion will wake the caller, so ask it for another step. If a frame
+        // is in flight, that is not needed: the frame's completion triggers the next step.
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {

@@ -31,7 +31,8 @@ impl Controls {
         self.0.front().map(|&(after, _)| after)
     }
 
-    /// Makes the queued commands wait for no record after `end`, because the log has discarded those records.
+    /// Called when the log has discarded the records after `end`. Commands that were waiting for one of those records
+    /// now wait only for `end`.
     pub(super) fn limit_barriers(&mut self, end: Zxid) {
         self.0.iter_mut().for_each(|(after, _)| *after = end.min(*after));
     }

@@ -200,7 +200,7 @@ impl LogCore {
         self.reports.push_back(Report::Durable { through: self.frames.durable.zxid, took });
     }
 
-    /// Syncs the log unless it is already synced through this zxid. Returns whether an operation was started.
+    /// Syncs the log unless it is already synced through the given zxid. Returns whether an operation was started.
     ///
     /// The target is a fixed zxid, not the current end of the log. Under sustained load the end keeps moving, so the
     /// log would never count as synced.

@@ -18,7 +18,9 @@ use crate::storage::snapshot::format::{installed_name, snapshot_name, snapshot_z
 use crate::storage::unrepaired::UnrepairedLog;
 
 impl LogCore {
-    /// Starts a new log after a snapshot that is durable under its [`installed_name`], and reports the result.
+    /// Starts a new log after the leader's snapshot, and reports the result. The snapshot must be durable under its
+    /// [`installed_name`]. `is_foreign` means that the local state belongs to a history unrelated to the leader's. The
+    /// files of that state are then kept for the operator, instead of those of a state that was replaced earlier.
     pub(super) fn do_replace(
         &mut self,
         disk: &mut dyn Disk,
@@ -28,8 +30,8 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // The local state is unrelated to the leader's, so keep its files instead of any kept earlier. Remove the
-            // earlier files before the new log starts, or a restart after a power failure would keep the wrong state.
+            // Remove the earlier kept files before the new log starts. Otherwise a restart after a power failure would
+            // keep those files and remove the state that is being replaced now.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {

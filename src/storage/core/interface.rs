@@ -41,11 +41,13 @@ pub struct Options {
 pub struct ShortSegments {
     /// Length of the shortest segment in bytes.
     pub segment_len_min: u64,
-    /// Longest payload of a usual record, bytes. A longer one gets a segment that is long enough.
+    /// The longest payload, in bytes, that short segments are sized for. A longer record is still accepted, and gets a
+    /// segment that is long enough for it.
     pub record_len: usize,
 }
 
-/// A new segment takes at most 1/N of the free space, unless the minimum length is larger. Snapshots need space too.
+/// A new segment takes at most the free space divided by this number, so that space remains for snapshots. The minimum
+/// segment length takes precedence over this limit.
 const FREE_SPACE_PARTS: u64 = 8;
 
 impl Default for Options {
@@ -82,9 +84,9 @@ impl Options {
         self.checked()
     }
 
-    /// Allows shorter segments if disk space is low. `record_len` is the maximum length of a usual record. Even with
-    /// the shortest segments, the log has space for one such record plus `besides` bytes, however full the previous
-    /// segment is.
+    /// Allows shorter segments if disk space is low. Short segments are sized for records of up to `record_len` bytes,
+    /// and a longer record gets a longer segment. Even with the shortest segments, the log has space for one record of
+    /// `record_len` bytes plus `besides` more bytes, however full the previous segment is.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -172,7 +174,8 @@ pub enum Report {
         /// How long the disk took for the frame that ends there.
         took: Took,
     },
-    /// Batches may be admitted while their total [`Batch::cost`] since the core was opened is at most `admit_through`.
+    /// Grants log space. The caller adds up the [`Batch::cost`] of all batches that it has admitted since the core was
+    /// opened. It may admit a batch as long as this sum stays at or below `admit_through`.
     ///
     /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
     /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Batches admitted earlier may
@@ -206,8 +209,8 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The state that a leader's snapshot replaces is kept under these names, which end with [`super::KEPT_SUFFIX`].
-    /// This report precedes [`Report::Installed`].
+    /// A leader's snapshot has replaced the local state, and the old state's files are kept for the operator. Their
+    /// names now end with [`super::KEPT_SUFFIX`]. This report precedes [`Report::Installed`].
     Kept {
         /// The files.
         files: Vec<String>,

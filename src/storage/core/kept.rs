@@ -36,8 +36,8 @@ pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Renames obsolete files so that they are kept for the operator, or removes them. Files that belong to the current
-/// log, whose id is `own`, are always removed.
+/// Renames the obsolete files `void` so that they are kept for the operator. Only the files of one replaced log are
+/// kept, and the others are removed. Files of the current log, whose id is `own`, are always removed.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {

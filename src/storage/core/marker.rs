@@ -10,9 +10,9 @@ pub(super) struct MarkerWriter {
     file: MarkerFile,
     /// The counter of the next marker.
     counter: u64,
-    /// The last marker of this run covers the log through this zxid.
+    /// The zxid in the last marker that this run has written.
     marked: Zxid,
-    /// A marker that covers at least this zxid is due.
+    /// If set, a new marker must be written, which records that the log is durable through at least this zxid.
     due: Option<Zxid>,
 }
 

@@ -89,7 +89,7 @@ pub struct LogCore {
     room: Room,
     controls: Controls,
 
-    // The background slot, and the work that competes for it.
+    // The slot for the one background operation in flight, and the tasks that compete for that slot.
     background: BackgroundSlot,
     marker: MarkerWriter,
     zeroing: Zeroing,

@@ -25,15 +25,17 @@ pub(super) enum Rewritten {
     NoRoom(DiskError),
 }
 
-/// Returns a sequence number above that of every segment file, and above 1. Only a log that started in an empty
-/// directory begins with segment 1, so recovery can tell it from a log that replaced another.
+/// Returns a sequence number above that of every segment file, and above 1. The number 1 is reserved for a log that
+/// started in an empty directory. Recovery relies on this to distinguish such a log from one that replaced an earlier
+/// log.
 pub(super) fn unused_sequence(disk: &mut dyn Disk) -> Result<u64, DiskError> {
     let last = disk.list()?.iter().filter_map(|entry| segment_sequence(&entry.name)).max();
     Ok(last.unwrap_or(0).max(1) + 1)
 }
 
-/// Writes a segment that continues from `link` with `records`, if any, and renames it into place atomically. The next
-/// directory sync makes the rename durable. If the disk is full, the log is unchanged.
+/// Writes a segment that continues the log from the position `link` and holds `records`, if any. Then renames the
+/// segment into place atomically. The next directory sync makes the rename durable. If the disk is full, the log is
+/// unchanged.
 pub(super) fn begin_segment(
     disk: &mut dyn Disk,
     sequence: u64,

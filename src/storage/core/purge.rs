@@ -52,8 +52,9 @@ pub(super) struct Purge {
     kept_after: Option<Zxid>,
     /// Files selected for the purge, but not yet renamed.
     chosen: Vec<String>,
-    /// Corrupted snapshots, and segments before a gap left by an interrupted purge. The next purge removes them. By
-    /// then enough valid snapshots exist, and the operator has had time to inspect these files.
+    /// Files that cannot be used: corrupted snapshots, and old segments that an interrupted purge has cut off from the
+    /// rest of the log. The next purge removes them. By then enough valid snapshots exist, and the operator has had
+    /// time to inspect these files.
     leftovers: Vec<String>,
     /// Files that were renamed, but whose new names are not durable yet.
     renamed: Vec<String>,
@@ -207,7 +208,8 @@ impl LogCore {
         self.reports.push_back(Report::Purged { files });
     }
 
-    /// Records the remaining length. If the file system cannot free part of a file, the final removal frees all of it.
+    /// Called when a piece of a file was freed, and `left` bytes remain. Some file systems cannot free part of a file.
+    /// That is harmless, because removing the file at the end frees all of it.
     pub(super) fn complete_purge_free(&mut self, left: u64) {
         if let Some((_, len)) = &mut self.purge.freeing {
             (*len, self.purge.needs_sync) = (left, true);

@@ -19,11 +19,12 @@ use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::log::format::segment_name;
 
 impl LogCore {
-    /// Handles an out-of-space error for the frame in flight.
+    /// Handles an out-of-space error for the frame in flight. Also purges the files that are kept only for the operator
+    /// or for other servers, in order to free space.
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Purge the optional files now. A failed preallocation normally does that, but none runs during the wait.
+        // Normally a failed preallocation triggers this purge, but no segment is preallocated while the frame waits.
         self.give_up_kept();
         self.purge_kept();
     }

@@ -36,7 +36,7 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     disk.sync_directory()?;
     if log.repairs.behind_snapshot.is_some() {
         if let Some(epochs) = log.unsaved_epochs {
-            // Save `in_doubt` first: once the new segment exists, the next start cannot see that the log lost data.
+            // Save the `in_doubt` flag first: once the new segment exists, a restart cannot see that the log lost data.
             epochs::save(disk, epochs.into())?;
         }
         let log = begin_after_snapshot(disk, log, options)?;
@@ -89,7 +89,7 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
             // never read the file and so would not notice the corruption.
             match disk.rename(&entry.name, &damaged_name(zxid)) {
                 Ok(()) => leftovers.push(damaged_name(zxid)),
-                // The disk is too full even for a rename. Skip it: only this run then knows about the corruption.
+                // The disk is too full even for a rename. Keep the name; a later start may miss the corruption.
                 Err(DiskError::Full { .. }) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -10,12 +10,13 @@ use crate::storage::log::format::SEGMENT_HEADER_LEN;
 pub(super) struct Room {
     /// Total cost of the batches submitted to the log.
     consumed: u64,
-    /// The device has no space for another segment, or for a refused frame.
+    /// The device has no space for another segment, or for a frame whose write has failed and waits for a retry.
     is_full: bool,
     /// Whether allocating a segment is worth trying. A failed allocation clears this flag, and a tick or a purge step
     /// sets it again.
     may_retry: bool,
-    /// A write to preallocated blocks has failed for lack of space.
+    /// A write to preallocated blocks has failed for lack of space. This shows that the file system copies on write, so
+    /// preallocation does not guarantee space.
     copies_on_write: bool,
     reported: Reported,
     /// The caller gets a report even if nothing has changed.
@@ -102,7 +103,8 @@ impl Room {
         self.is_report_due = true;
     }
 
-    /// Returns a report if one is due, or if `available` bytes differ significantly from the last report.
+    /// Returns a report if one was requested, or if the space for appends has changed significantly since the last
+    /// report. `available` is that space in bytes.
     fn take_report(&mut self, available: u64, options: &Options) -> Option<Report> {
         let admit_through = self.consumed + available;
         let told = self.reported.admit_through;

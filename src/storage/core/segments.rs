@@ -65,15 +65,15 @@ pub(super) struct OpenSegment {
     pub(super) len: u64,
     /// Zeros were written up to this offset. Equals `len` when no more zeros are needed.
     pub(super) zeroed: u64,
-    /// The zeros were synced, or none are to be written.
+    /// Zero-filling needs no more work: the zeros were synced, or this segment gets no zeros.
     pub(super) settled: bool,
     /// The segment header is durable.
     pub(super) opened: bool,
 }
 
 impl OpenSegment {
-    /// Wraps a segment that the previous run left. It needs no zero-filling. `opened` is true if the segment is in use,
-    /// not just preallocated.
+    /// Wraps a segment that the previous run left. It needs no zero-filling. `opened` is true if the segment already
+    /// has a durable header, and false if it is only preallocated.
     pub(super) fn found(file: FileId, sequence: u64, len: u64, opened: bool) -> Self {
         Self { file, sequence, len, zeroed: len, settled: true, opened }
     }

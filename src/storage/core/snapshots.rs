@@ -25,13 +25,13 @@ use crate::time::Instant;
 /// Bytes written between syncs. This keeps the final sync short if writes are cached.
 const SYNC_EVERY: u64 = 8 << 20;
 
-/// The slice length when installing a snapshot. It can be large, because no appends wait. Recovery reads such a frame
-/// in one piece.
+/// The slice length in bytes when a snapshot from the leader is installed. It can be large, because no appends wait for
+/// a slice then. It is still small enough for recovery to read each slice in one piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
 /// The pause between snapshot slices while clients write. Slices delay clients, because a log sync also waits for
-/// snapshot data in the device cache, and every operation slows other users of the device. With a pause of 1 ms, a
-/// running snapshot raised the clients' p99 latency by 16 %. With this pause, it raised it by 4 %.
+/// snapshot data in the device cache, and every operation slows other users of the device. In a measurement, a running
+/// snapshot raised the clients' p99 latency by 16 % with a pause of 1 ms, and by 4 % with this pause.
 const REST: Duration = Duration::from_millis(4);
 /// A snapshot pauses between slices only while the log has grown little since the snapshot started. The allowed growth
 /// is this factor times the snapshot bytes written so far, plus [`LEEWAY`], and at most [`LOG_GROWTH_BYTES_MAX`]. The
@@ -225,7 +225,8 @@ impl LogCore {
     }
 
     /// Whether the next frame must wait for snapshot progress. Frames never wait while a control command, such as
-    /// saving a new leader's epochs, is queued. That command runs only after the frames, so it would be delayed too.
+    /// saving a new leader's epochs, is queued. The command runs only after the frames queued before it, so delaying
+    /// those frames would delay the command too.
     pub(super) fn waits_for_snapshot(&self) -> bool {
         self.snapshots.owed > 0
             && !self.is_closing()

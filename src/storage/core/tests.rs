@@ -608,7 +608,7 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
-    // The truncation frees the prepared segment to create a new one. Here the freed space is not enough.
+    // The truncation removes the preallocated segment to make space for a new one. Here that does not free enough.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
     let Report::TruncateImpossible { error: StorageError::Disk(DiskError::Full { .. }), .. } = failed else {

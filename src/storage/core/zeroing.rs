@@ -20,7 +20,8 @@ use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 /// write, pipelined client writes were 15 % slower.
 pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
 
-/// The gap between the log's end and the start of zero-filling, so that new frames need not wait for it.
+/// In the current segment, zero-filling starts this many bytes after the end of the log. New frames then do not have to
+/// wait for a write of zeros to the same blocks.
 const ZERO_MARGIN: u64 = 4 << 20;
 
 /// Paces zero-filling while clients write: for each byte appended to the current segment, this many bytes of the next

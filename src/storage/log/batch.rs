@@ -70,8 +70,8 @@ impl Batch {
         self.record_len_max
     }
 
-    /// The bytes that this batch counts against the disk space that the log core has granted for appends. The cost is
-    /// never less than the batch's size on disk.
+    /// The amount of granted log space, in bytes, that this batch uses up. The log core grants space in advance, so
+    /// that an append cannot run out of it. The cost is never less than the batch's size on disk.
     pub fn cost(&self) -> u64 {
         self.cost
     }

@@ -13,9 +13,9 @@
 //!             one sector     contiguous               sectors  to the block's end
 //! ```
 //!
-//! The device writes 512-byte sectors atomically. So each header fits into one sector, and a frame has a CRC for each
-//! of its other sectors. After a power failure, each sector of the last frame holds either the new data or the old
-//! zeros. Anything else is corruption.
+//! The device writes 512-byte sectors atomically. Each header fits into one sector, so it cannot be torn. A frame also
+//! has a CRC for each of its other sectors. After a power failure, each sector of the last frame holds either the new
+//! data or the old zeros. Anything else is corruption.
 //!
 //! The frame header holds up to [`TABLE_INLINE_MAX`] CRCs. A larger frame stores them in a table after the records, and
 //! its header holds the CRC of that table.
@@ -34,7 +34,7 @@
 //!     48    8  zxid of the last record before it
 //!     56    8  sequence of the segment before it (0: none)
 //!     64    8  offset at which the log ended in that segment
-//!     72    4  chain there: the CRC of the last record before this segment
+//!     72    4  chained CRC of the last record before this segment
 //!     76    4  CRC32 of bytes 0..76
 //! ```
 //!
@@ -50,8 +50,8 @@
 //!     28    4  blocks in the frame
 //!     32    4  bytes of records
 //!     36    4  records
-//!     40    4  chain before the first record
-//!     44    4  chain after the last
+//!     40    4  chained CRC of the record before this frame
+//!     44    4  chained CRC of the last record in this frame
 //!     48    8  zxid before the first record
 //!     56    8  zxid of the first record
 //!     64    8  zxid of the last record
@@ -73,7 +73,7 @@
 //! A *base frame* holds no record. It starts a segment for which no record exists yet, after a truncation or after a
 //! snapshot from the leader was installed. Such a segment is written as [`NEW_NAME`], synced and renamed, so it appears
 //! atomically. Each segment header has a *link*: the position at which the log ends in the previous segment. The link
-//! shows which of the two events happened:
+//! shows whether a truncation or a snapshot installation created the segment:
 //! - If the link skips segments, the log was truncated at the linked position. The records after that position and all
 //!   skipped segments are obsolete.
 //! - If there is no link although the sequence number is above 1, a snapshot of this log has replaced all earlier data.

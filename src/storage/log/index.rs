@@ -42,7 +42,8 @@ pub struct LogIndex {
     pub log_id: Option<u64>,
     /// The segments in use, oldest first, without gaps.
     pub segments: Vec<SegmentInfo>,
-    /// The error that stopped the listing at the oldest entry of `segments`, if older segments exist or should exist.
+    /// Why the listing does not go back further than the oldest entry of `segments`: the segment before it is missing
+    /// or invalid. `None` if the log begins there.
     pub below: Option<StorageError>,
     /// Sequence number and length of each segment file after the last one in use, in order.
     pub unopened: Vec<(u64, u64)>,
@@ -126,8 +127,8 @@ impl LogIndex {
         Ok(Self { log_id, segments, below, unopened, void, markers })
     }
 
-    /// The zxid of the snapshot from the leader that this log starts after, if any. Installing that snapshot made all
-    /// earlier logs obsolete.
+    /// If this log began when a snapshot from the leader was installed, the zxid of that snapshot. The installation
+    /// made all earlier logs obsolete.
     pub fn replaced_by(&self) -> Option<Zxid> {
         let first = &self.segments.first()?.header;
         (first.previous.sequence == 0 && first.sequence > 1).then_some(first.previous.zxid)
@@ -167,7 +168,7 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // Accept a newest segment that is too short for now. `Replay::finish` decides on it, based on the snapshots.
+    // The newest segment may be too short. `Replay::finish` later checks whether a snapshot makes up for the loss.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

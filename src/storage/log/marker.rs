@@ -16,9 +16,9 @@
 //!     16    8  log id
 //!     24    8  counter: how many markers were written before this one
 //!     32    8  sequence of the segment in which the log ends
-//!     40    8  offset there
+//!     40    8  offset at which the log ends in that segment
 //!     48    8  zxid of the last record
-//!     56    4  chain: its CRC
+//!     56    4  chained CRC of that record
 //!     60    4  CRC32 of bytes 0..60
 //! ```
 

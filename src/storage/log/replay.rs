@@ -48,7 +48,7 @@ impl LogIndex {
         })
     }
 
-    /// Copies the record bytes of each frame of a segment, up to `through`, into one buffer per frame.
+    /// Reads a segment up to the position `through`. Returns one buffer per frame, which holds that frame's records.
     pub(crate) fn frames(
         &self,
         disk: &mut dyn Disk,

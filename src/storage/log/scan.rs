@@ -324,7 +324,7 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     }
 }
 
-/// The valid frame headers of this segment found after an offset.
+/// Whether a segment has valid frame headers after a given offset, and whether those frames were synced.
 enum Behind {
     Nothing,
     /// All of these frames were acknowledged without a sync.

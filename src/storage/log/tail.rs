@@ -153,7 +153,7 @@ impl ReplayEnd<'_> {
                 return Err(StorageError::Missing { file: segment_name(expected), offset: 0, what });
             }
             if is_unexpected && sequence > self.at.sequence + 1 {
-                // A segment is created only after the previous one is durably in use, so that one has lost its data.
+                // A segment is created only once the one before it has a durable frame. That frame has been lost.
                 let what = format!("no valid frame, but the later segment {name} exists");
                 return Err(StorageError::damaged(segment_name(expected - 1), 0, what));
             }
@@ -177,7 +177,7 @@ impl ReplayEnd<'_> {
                 Err((offset, what)) => return Err(StorageError::damaged(name, offset, what)),
                 Ok(Tail::Clean) => prepared = Some((sequence, len)),
                 Ok(Tail::Torn { offset, len }) => {
-                    // This may overwrite the torn tail of the previous segment, which an earlier run already discarded.
+                    // This may replace the entry for the previous segment's torn tail, which an earlier run handled.
                     repairs.torn = Some(TornWrite { file: name.clone(), offset, len });
                     repairs.obsolete.push(name);
                 }

@@ -15,7 +15,8 @@ pub(in crate::storage) struct Applied {
     pub(in crate::storage) sessions: BTreeMap<SessionId, i32>,
     pub(in crate::storage) transactions: u64,
     pub(in crate::storage) digest_mismatches: (u64, Option<Zxid>),
-    /// Digests are compared from this zxid on. Before it, the tree may already contain later changes.
+    /// Digests are compared from this zxid on. At earlier zxids, a tree loaded from a fuzzy snapshot may already
+    /// contain later changes, so its digest would not match the logged one.
     pub(in crate::storage) compares_from: Zxid,
     changes: Vec<Change>,
 }

@@ -165,7 +165,7 @@ impl Load<'_> {
     ) -> Result<(), StorageError> {
         let decoded = thread::scope(|scope| {
             let (frames_in, frames) = flume::bounded::<(SnapshotFrame, Arc<ListNumbers>)>(FRAMES_AHEAD_MAX);
-            // Returns frames for reuse. It needs no bound, because each frame first passed the bounded channel.
+            // Decoders send frames back here for reuse. The bounded channel above already limits their number.
             let (used_in, used) = flume::unbounded::<SnapshotFrame>();
             let decoders: Vec<_> = (0..threads)
                 .map(|_| {

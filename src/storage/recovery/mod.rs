@@ -208,7 +208,8 @@ struct Chosen {
     damaged: Vec<Zxid>,
 }
 
-/// Loads the first valid one of `snapshots`. Without one, starts from the empty tree if the log is complete.
+/// Loads the first valid snapshot in `snapshots`, which lists the newest first. If none is valid, starts from the empty
+/// tree, provided that the log holds the whole history.
 fn load_newest_valid(
     disk: &mut dyn Disk,
     index: &LogIndex,

@@ -37,7 +37,7 @@ pub(super) fn replay_log(
     }
     thread::scope(|scope| {
         let (pieces_in, pieces) = flume::bounded::<(ReplaySegment, usize)>(PIECES_AHEAD_MAX);
-        // Returns pieces for reuse. It needs no bound, because each piece first passed the bounded channel.
+        // Applied pieces are sent back here for reuse. The bounded channel above already limits their number.
         let (used_in, used) = flume::unbounded::<ReplaySegment>();
         let reading = scope.spawn(move || {
             while let Some(piece) = replay.next_piece(disk)? {

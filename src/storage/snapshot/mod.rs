@@ -25,8 +25,9 @@ pub trait SnapshotSource: Send {
     /// is 0 only at the end.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
     /// Whether this snapshot from the leader belongs to a history unrelated to the local state that it replaces. The
-    /// log core keeps the files of one replaced state for the operator, normally the oldest. If this returns `true`, it
-    /// keeps the state that is being replaced now instead.
+    /// answer decides which files the log core keeps for the operator. The core keeps only one replaced state, normally
+    /// the oldest. If this returns `true`, the core removes that older state and keeps the one that is being replaced
+    /// now.
     fn is_of_another_history(&self) -> bool {
         false
     }

@@ -9,7 +9,8 @@ use crate::storage::error::StorageError;
 
 /// How much is read ahead at a time.
 const READ_LEN: usize = 256 << 10;
-/// The read-ahead for background reads that run alongside other work.
+/// Bytes read ahead at a time when the log core verifies a snapshot in the background. It is smaller than `READ_LEN`,
+/// because appends run at the same time.
 const FEED_LEN: usize = 64 << 10;
 /// Maximum number of frame buffers kept for reuse. Buffers longer than [`READ_LEN`] are not kept.
 const SPARE_FRAMES_MAX: usize = 64;

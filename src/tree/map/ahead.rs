@@ -15,8 +15,9 @@ use super::{Entry, Map};
 pub const AHEAD_MAX: usize = 16;
 
 impl<E: Entry> Map<E> {
-    /// Prefetches the nodes that [`Map::get`] will read for these hashes ([`Entry::hash`]) and the data that the
-    /// entries point to ([`Entry::touch`]). Uses only the first [`AHEAD_MAX`] hashes. Affects only performance.
+    /// Prefetches the nodes that [`Map::get`] will read for the keys with these hashes ([`Entry::hash`]). Also
+    /// prefetches the data that the entries point to ([`Entry::touch`]). Only the first [`AHEAD_MAX`] hashes are used.
+    /// The call has no effect other than making the later lookups faster.
     pub fn look_ahead(&self, hashes: &[u64]) {
         let hashes = &hashes[..hashes.len().min(AHEAD_MAX)];
         let mut slots = [(Slot::EMPTY, 0); AHEAD_MAX];
@@ -36,7 +37,7 @@ impl<E: Entry> Map<E> {
                 }
             }
         }
-        // Searching a bucket stalls until it is loaded, so first load all buckets by reading their lengths.
+        // Load all buckets first, by reading their lengths. Otherwise each search below would stall on its own miss.
         let mut seen = 0;
         for (slot, _) in &*slots {
             if let Child::Bucket(bucket) = slot.child() {

@@ -31,17 +31,18 @@ use super::pool::{HUGE_PAGE_LEN, chunk, system};
 /// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
 /// The longest block that this allocator serves. Longer blocks come from the system allocator, which merges adjacent
-/// free memory. This allocator does not merge, so each size that a znode's data outgrows leaves a free block behind.
-/// Without the limit, a million znodes that grow word by word to 512 bytes would leave 16 GB of unused blocks. With the
-/// limit, each znode leaves only 280 unused bytes.
+/// free blocks. This allocator does not merge them. So when a znode's data grows, the old block stays unused until
+/// another block of exactly that size is needed. Without the limit, a million znodes whose data grows word by word to
+/// 512 bytes would leave 16 GB of unused blocks. With the limit, each znode leaves only 280 unused bytes.
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
 /// The number of size classes. Test builds have one extra class, which normal allocations never use.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
-/// The smallest block must hold the free list links.
+/// The smallest size class, in words. A free block stores the two pointers of `Free`, so no block may be smaller.
 const CLASS_MIN: usize = size_of::<Free>() / STEP;
 /// How many free blocks of one size a thread keeps before it moves them to the global list.
 const KEPT_MAX: u32 = 1024;
-/// The minimum chunk size. Chunks grow with the thread's total allocation, up to a huge page.
+/// The minimum size of a chunk, which is a large allocation from which a thread cuts its blocks. The more memory a
+/// thread has allocated, the larger its next chunk is, up to the size of a huge page.
 const CHUNK_LEN_MIN: usize = 16 << 10;
 
 /// A free block.
@@ -166,8 +167,8 @@ impl Own {
         block
     }
 
-    /// Starts a new chunk. The remainder of the old one is too short for the request and goes to the free list of its
-    /// size.
+    /// Starts a new chunk, because the remainder of the current one is too short for the requested block. If that
+    /// remainder can hold a smaller block, it is added to the free list of its size.
     fn add_chunk(&mut self) {
         let steps = self.rest.len / STEP;
         if let Some(rest) = NonNull::new(self.rest.start)

@@ -5,8 +5,9 @@
 //! them in trie order ([`rank`]). Each bucket and branch is built once, at its final size, from a slice of the sorted
 //! array.
 //!
-//! Each [`Leaves`] has its own heap, so any number of threads can work independently. The nodes of the finished map
-//! move to the heap that will edit it. The result does not depend on the order of the entries.
+//! Each [`Leaves`] allocates from its own heap, so any number of threads can collect entries independently. When a map
+//! is finished, its nodes are handed over to the heap that will be used to edit it. The finished map does not depend on
+//! the order in which the entries were added.
 
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -17,7 +18,8 @@ use super::{Entry, Heap, Map};
 /// Entries collected for building one or more maps.
 pub struct Leaves<E: Entry> {
     heap: Heap,
-    /// The rank of each leaf's hash, and its slot. The slot is empty once a map has taken the leaf.
+    /// For each leaf: the rank of its hash (the sort key for trie order), and a slot that points to the leaf. The slot
+    /// is cleared when the leaf becomes part of a map.
     leaves: Vec<(u64, Slot)>,
     entries: PhantomData<E>,
 }

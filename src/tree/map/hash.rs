@@ -4,10 +4,10 @@
 //! of the multiply-and-fold family (wyhash, foldhash). Each step XORs two 8-byte words of input with masks, multiplies
 //! them to 128 bits, and folds the two halves of the product into one word.
 //!
-//! The family has a known weakness: if one factor is zero, the other factor has no effect on the hash. An attacker who
-//! knows a mask can make a factor zero by sending the mask as input. foldhash with a *fixed* state allows this, because
-//! it masks one word of each pair with a public constant. Here both masks derive from the secret seed, and the first
-//! also includes the running state.
+//! The family has a known weakness: if one factor of the multiplication is zero, the other factor has no effect on the
+//! hash. An attacker who knows a mask can make a factor zero by sending the mask as input. foldhash with a *fixed*
+//! state is open to this attack, because one of its two masks is a public constant. Here both masks derive from the
+//! secret seed, and the first mask also depends on the input hashed so far.
 
 /// Odd constants without structure (the first hexadecimal digits of the fraction of pi).
 const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_299f_31d1, 0x082e_fa98_ec4e_6c89];
@@ -140,7 +140,7 @@ mod tests {
                 }
             }
             for (bit, &count) in ones.iter().enumerate() {
-                // Six standard deviations: sqrt(20000) / 2 = 71.
+                // Allow six standard deviations. One standard deviation is sqrt(20000) / 2 = 71.
                 assert!(count.abs_diff(N / 2) < 430, "bit {bit} of {prefix}: {count} of {N}");
             }
         }

@@ -18,7 +18,7 @@
 //! ```
 //!
 //! Invariants:
-//! - a node in the bag of version `v` has `c <= v < r`, and no live version lies in `v < x < r`;
+//! - a node in the bag of version `v` has `c <= v < r`, and there is no live version `x` with `v < x < r`;
 //! - a node is in at most one bag, and a node reachable from a root of the current version is in none;
 //! - a long-lived snapshot therefore retains only the nodes of its own version, not those of later ones;
 //! - a reader can release parts of its version early ([`Pin::give_up`]). A node in a released part then leaves the bag
@@ -77,7 +77,8 @@ struct Pinned {
     version: u64,
     /// The first part that may still be read.
     given_up: AtomicU8,
-    /// Keeps the nodes of a dropped heap alive until the last pin is dropped.
+    /// The graveyard that this pin shares with the heap. If the heap is dropped first, this reference keeps the
+    /// version's nodes alive.
     graveyard: Arc<Graveyard>,
 }
 
@@ -100,14 +101,15 @@ impl Drop for Graveyard {
     }
 }
 
-/// A cut version.
+/// The heap's record of a version that has been cut (frozen): its pin, and the retired nodes that wait for its readers.
 struct Version {
     number: u64,
     /// The heap's own pin of this version. `None` after all readers have dropped their pins. The version then stays in
     /// the list until its bag is empty.
     pin: Option<Pin>,
     bag: Vec<Node>,
-    /// Nodes from the bag, sorted by part. Empty until a part is released.
+    /// Retired nodes that were moved out of `bag` and grouped by the part of the map that they belong to. Used only
+    /// once the reader has released a part (see the `part` module).
     parts: Vec<Vec<Node>>,
     /// The first part that may have nodes in `parts`.
     first_part: usize,
@@ -118,8 +120,9 @@ struct Version {
 
 impl Version {
     /// Takes one retired node that this version no longer needs, if there is one. A version without readers needs none
-    /// of its nodes. A version with readers needs all nodes except those in released parts. While searching, this call
-    /// moves each node that is still needed from the bag to `parts`, which costs one unit of `budget`.
+    /// of its nodes. A version with readers needs all nodes except those in the parts of the map that were released.
+    /// During the search, each node that is still needed moves from the bag to `parts`. Every such move uses one unit
+    /// of `budget`.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -293,8 +296,8 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // These nodes were retired after version `to`; otherwise they would be in an older bag. Those created at or
-            // before `to` therefore belong to `to`. They are in use again, so remove them from the bag.
+            // The nodes in this bag were retired after version `to`, or they would be in an older bag. So a node that
+            // was created at or before `to` is part of `to`. The rewind puts it back in use, so it leaves the bag.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {

@@ -90,7 +90,7 @@ impl<'a, E: Entry> Iter<'a, E> {
     /// The part that contains the current position.
     fn part(&self) -> Part {
         let [root, first, second] = [0, 1, 2].map(|depth| self.frames[..self.depth].get(depth));
-        // The index of the child being visited, if that child is a branch. Leaves in a bucket have no order.
+        // The index of the child that a frame is visiting, if it is a branch. (A bucket's leaves have no order.)
         let branch = |frame: &Frame<'_>| {
             let at = frame.next.checked_sub(1)?;
             matches!(frame.slots[at].child(), Child::Branch(_)).then_some(at)
@@ -126,7 +126,8 @@ impl<'a, E: Entry> Iter<'a, E> {
 
 impl<E: Entry> Map<E> {
     /// Compares two versions of a map without visiting the nodes that they share. Returns the entries that only `self`
-    /// has and those that only `other` has. An unchanged neighbor of a changed entry may be in both lists.
+    /// has and those that only `other` has. Both lists may also contain unchanged entries that are stored near a
+    /// changed one in the trie.
     pub fn differences<'a>(&'a self, other: &'a Self) -> (Vec<&'a E>, Vec<&'a E>) {
         let (mut own, mut others) = (Vec::new(), Vec::new());
         let mut open = vec![(&self.root, &other.root)];

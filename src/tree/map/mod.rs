@@ -67,7 +67,8 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// The lookup key.
     type Key: ?Sized;
 
-    /// Whether a reader can release parts of the map early (see `part`). Must be false for entries of nested maps.
+    /// Whether a map of these entries is divided into parts, which a reader can release as soon as it has read them
+    /// (see the `part` module). Must be false if the map is nested in an entry of another map.
     const HAS_PARTS: bool = false;
 
     /// The entry's key, which never changes while the entry is in a map.
@@ -79,8 +80,9 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// Whether this entry's key is `key`.
     fn matches(&self, key: &Self::Key) -> bool;
 
-    /// Reads the entry's later fields and the data that it points to, so that [`Map::look_ahead`] brings them into the
-    /// CPU cache. The result is meaningless, but it must depend on every read, or the compiler would remove the reads.
+    /// Reads the entry's fields and the data that they point to, so that [`Map::look_ahead`] brings this memory into
+    /// the CPU cache. The returned number is meaningless. It must still depend on every read, or the compiler would
+    /// remove the reads.
     fn touch(&self) -> usize {
         0
     }
@@ -197,8 +199,9 @@ impl<E: Entry> Map<E> {
         Iter::from(self, cursor)
     }
 
-    /// Returns a second handle to the same root. It is used when a version is created (cut), and when an entry with
-    /// nested maps is cloned. See the rules in the module documentation.
+    /// Returns a second handle to the same root, without copying any node. This is needed to give a new version its own
+    /// handle, and to clone an entry that has nested maps. The caller must follow the rules in the module
+    /// documentation.
     pub(in crate::tree) fn share(&self) -> Self {
         Self { root: self.root, len: self.len, entries: PhantomData }
     }
@@ -341,7 +344,8 @@ impl<E: Entry> Map<E> {
     /// Replaces a leaf and returns the new one. Retires the old leaf but not its nested maps.
     ///
     /// # Safety
-    /// The leaf is shared, and `trail` and `place` give its position in this map.
+    /// `leaf` may be visible in older versions (it is not writer-owned). `trail` and `place` give its position in this
+    /// map.
     unsafe fn replace(
         &mut self,
         heap: &mut Heap,
@@ -370,8 +374,9 @@ impl<E: Entry> Map<E> {
         }
     }
 
-    /// Stores `new` in the slot at the end of the trail. Branches from older versions must not change, so this copies
-    /// each branch on the way up until it reaches a writer-owned one.
+    /// Stores `new` in the slot that `trail` leads to. A branch of an older version must not change, so it is copied,
+    /// and its parent must then point to the copy. This repeats towards the root until a branch of the current version
+    /// is reached, which is modified in place.
     fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: the branch is reachable from this map's root, so alive. It is written only if it is writer-owned.
@@ -475,7 +480,8 @@ impl Heap {
         bucket
     }
 
-    /// Removes the leaf at `index` from a bucket of two or more leaves in `part`. Returns the replacement slot.
+    /// Removes the leaf at `index` from `bucket`, which has at least two leaves and belongs to the map part `part`.
+    /// Returns the slot that must replace the bucket's slot in its parent.
     ///
     /// # Safety
     /// The bucket is alive and in one of the writer's maps. The caller must replace the bucket with the result.
@@ -527,10 +533,12 @@ impl Heap {
         self.new_branch(&slots)
     }
 
-    /// Merges the children of a branch into one slot. They must hold `weight` leaves in total and include no branch.
+    /// Merges the children of a branch into one slot, which points to a bucket, to a single leaf or to nothing. No
+    /// child may itself be a branch. `weight` must be the total number of leaves in the children.
     ///
     /// # Safety
-    /// The children are alive. The caller must replace their branch, in one of the writer's maps, with the result.
+    /// The children are alive, and their branch is in one of the writer's maps. The caller must replace that branch
+    /// with the result.
     unsafe fn join(&mut self, children: &[Slot; FANOUT], weight: usize) -> Slot {
         let mut leaves = [Slot::EMPTY; BUCKET_JOIN];
         let mut count = 0;
@@ -594,8 +602,8 @@ fn refuse_nested<E: Entry>(old: &E) {
 /// node at `slot` itself and the nodes of nested maps.
 ///
 /// # Safety
-/// The nodes are alive, hold entries of `E`, and are in no bag. After the call, no root of the current version may
-/// reach the newer ones.
+/// The nodes of the subtree are alive, hold entries of `E`, and are in no bag. After the call, no root of the current
+/// version may reach a node that the call has retired.
 unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
     // SAFETY (all blocks below): children are retired before their parent, which may be freed at once. Skipping an old
     // node misses no newer descendant, because parents are never older than their children.

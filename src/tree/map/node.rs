@@ -6,7 +6,7 @@
 //!          |   extra    |        address           |kind|     empty = all zero
 //!          +------------+--------------------------+----+
 //!             leaf: 16 bits of the key's hash (a lookup that misses does not touch the leaf)
-//!             bucket: its length, at most 0xffff (a removal can decide whether to join from the branch alone)
+//!             bucket: its length, at most 0xffff (so a removal can count leaves without reading the bucket)
 //!
 //!   branch   version | slot x 16                    indexed by four bits of the hash per level
 //!   bucket   version | len, cap | leaf slot x cap   up to BUCKET_SPLIT unordered leaves, found by their 16 hash bits
@@ -344,9 +344,9 @@ impl Kind {
 /// Invariant: `address` points to a live node of the given `kind`.
 #[derive(Clone, Copy)]
 pub(super) struct Node {
-    /// The node's address. The upper bits store the number of the map part that the node belongs to (see the `part`
-    /// module). The number is counted backwards, so that zero means the last part, which is the default. [`Slot::new`]
-    /// has checked that the address does not use these bits.
+    /// The node's address, with its part of the map (see the `part` module) encoded in the upper bits. These bits hold
+    /// the distance from the last part. A plain address therefore means the last part, which is the default.
+    /// [`Slot::new`] has checked that the address itself does not use these bits.
     address: NonNull<u8>,
     kind: &'static Kind,
 }

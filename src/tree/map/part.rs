@@ -28,14 +28,14 @@ pub(super) const PARTS: usize = FANOUT * FANOUT;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part(pub(super) u8);
 
-/// The progress of a walk: it has passed all parts before this one.
+/// The progress of a walk over the map. The walk has finished all parts before the given one.
 #[derive(Clone, Copy, Debug)]
 pub struct Passed(pub(super) Part);
 
 const _: () = assert!(PARTS == u8::MAX as usize + 1);
 
 impl Part {
-    /// A reader in this part has released nothing yet.
+    /// The first part. A walk that is still in this part has released nothing.
     pub(super) const FIRST: Self = Self(0);
     /// The last part, which is released only with the whole version. If a map is not divided into parts, all its nodes
     /// belong to this one.
@@ -48,8 +48,8 @@ impl Part {
         Self((hash as u8).rotate_left(4))
     }
 
-    /// The part of the branch or bucket that is child `first` of the root. A walk needs this node until it has passed
-    /// everything below it, so the node belongs to the last part that starts with this digit.
+    /// The part of a branch or bucket directly below the root, at index `first`. A walk needs this node until it has
+    /// visited everything below the node. The node therefore belongs to the last part whose first digit is `first`.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)

@@ -5,11 +5,11 @@
 //! that takes a third of a write's time. Here the most recently freed node of a size is reused first, while it is still
 //! cached. Nodes have no allocator header and are packed in chunks.
 //!
-//! If a free list is empty, a larger free block is split before fresh memory is used. The reason is that all buckets
-//! outgrow each size at about the same time, which leaves many free blocks of that size. Without splitting, a tree that
-//! grew to a million znodes would waste a tenth of its node memory on these blocks. The pieces of a split block are
-//! never merged again. Fragmentation is still bounded, because blocks are split only when more nodes of a size are
-//! needed than ever before.
+//! If a free list is empty, a larger free block is split before fresh memory is used. The reason is that the buckets of
+//! a growing map fill up evenly. They all move to the next size at about the same time, which leaves many free blocks
+//! of the previous size. Without splitting, a tree that grew to a million znodes would waste a tenth of its node memory
+//! on these blocks. The pieces of a split block are never merged again. Fragmentation is still bounded, because blocks
+//! are split only when more nodes of a size are needed than ever before.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
@@ -52,7 +52,7 @@ pub(super) struct Pool {
     /// The unused remainder of the newest chunk.
     rest: *mut u8,
     rest_len: usize,
-    /// The unused remainders of absorbed pools.
+    /// The unused ends of chunks that this pool took over from other pools in `absorb`.
     other_rests: Vec<(NonNull<u8>, usize)>,
     chunks: Vec<(NonNull<u8>, Layout)>,
     chunks_len: usize,
@@ -187,7 +187,7 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Keep only remainders that fit any node, because `allocate` does not check again after `add_chunk`.
+        // Keep only remainders large enough for any node: `allocate` assumes that its node fits after `add_chunk`.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));

@@ -696,7 +696,8 @@ fn insert_refuses_to_replace_an_entry_with_nested_maps() {
 /// The newest version, its pin, and the sum of its checksums.
 type Newest = (Map<Item<GOOD>>, Pin, u64);
 
-/// Uses only `try_lock`, because the thread sanitizer instruments the test's code but not the blocking code in std.
+/// Locks the mutex by spinning on `try_lock`. A blocking `lock` would run code in std that the thread sanitizer does
+/// not instrument, so the sanitizer would not see the synchronization.
 fn lock_newest(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
     loop {
         if let Ok(guard) = newest.try_lock() {
@@ -731,7 +732,7 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
         assert_eq!(entries, map.len());
         assert_eq!(seen, sum, "a version changed under its reader");
         walks += 1;
-        // The writer may now free these nodes. Until the next lock, only the pin's count synchronizes with it.
+        // Dropping the pin lets the writer free the nodes. Only the pin's count orders our reads before that free.
         drop(pin);
         thread::yield_now();
     }

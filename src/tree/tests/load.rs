@@ -6,7 +6,8 @@ use super::*;
 
 const ZNODES: i64 = 3_000;
 
-/// Znodes of every kind: a wide parent, a deep path, many small families, and sessions with several ephemerals.
+/// Builds a tree with znodes of every kind: a parent with many children, a deep path, many parents with few children,
+/// and sessions with several ephemerals.
 fn grown() -> Tree {
     let mut tree = Tree::new(OPTIONS);
     let mut changes = Vec::new();
@@ -84,7 +85,7 @@ fn in_parts_it_is_the_same_tree() {
             }
             assert_eq!(made.iter().map(Part::len).sum::<usize>(), paths.len());
             made.into_iter().for_each(|part| loader.insert_part(part).expect("its lists are known"));
-            // With two threads, either closure may finish first.
+            // With two threads either closure may finish first, so test both orders.
             let loaded = loader.finish_load_by(view.zxid(), &|one, other| {
                 if parts == 2 {
                     one();
@@ -105,7 +106,7 @@ fn in_parts_it_is_the_same_tree() {
                 assert_eq!(*first.get_or_insert_with(|| walked.clone()), walked, "another order, with {parts} parts");
             }
 
-            // It applies and rewinds transactions like any other tree.
+            // The loaded tree applies and rewinds transactions like any other tree.
             let before = (loaded.view().digest(), loaded.view().node_count());
             let version = loaded.create_version();
             let mut changes = Vec::new();

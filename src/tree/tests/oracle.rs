@@ -1,5 +1,5 @@
 //! Replays a log that Apache's server wrote. The digest after each transaction must match Apache's. At the end, every
-//! znode, stat and list must match what its clients saw. `apache/make.py` created the files.
+//! znode, stat and ACL must match what Apache's clients saw. `apache/make.py` created the files.
 
 use serde_json::Value;
 
@@ -117,7 +117,7 @@ fn each_znode_is_as_apaches_clients_saw_it() {
     let count = |name: &str| counts[name].parse::<usize>().expect("a number");
     assert_eq!(count("zk_znode_count"), view.node_count());
     assert_eq!(count("zk_ephemerals_count"), view.ephemeral_count());
-    // Until Apache restarts, its data size ignores the growth of a quota's stats znode.
+    // When the text in a quota's stats znode grows, Apache omits the growth from its data size until it restarts.
     let usage = view.znode("/zookeeper/quota/a/zookeeper_stats").and_then(Znode::data).expect("a quota's usage");
     let grown = usage.len() - b"count=1,bytes=1".len();
     assert_eq!((count("zk_approximate_data_size") + grown) as u64, view.approximate_data_size());

@@ -105,7 +105,7 @@ fn a_parents_cversion_and_pzxid_only_grow() {
     assert_eq!(world.tree.view().zxid(), Zxid(7));
     world.apply_at(8, OpCode::DELETE, &Txn::Delete { path: "/gone".into() });
     assert_eq!(seen(&world), (10, 8), "even that of a child that is not there counts for pzxid");
-    // If the child exists, only `create` advances the parent's cversion and pzxid, as in Apache.
+    // If the child exists, `create` advances the parent's cversion and pzxid but `create2` does not, as in Apache.
     let txn = create("/a", b"", CreateKind::Persistent, 20);
     assert_eq!(world.apply_at(9, OpCode::CREATE2, &txn).err, ErrorCode::NODE_EXISTS);
     assert_eq!(seen(&world), (10, 8));
@@ -244,7 +244,7 @@ fn a_multi_is_one_zxid_and_its_parts_see_each_other() {
         ]),
     );
     assert_eq!(applied.err, ErrorCode::OK);
-    // Every create returns a stat, because only the code that responds knows whether the client asked for it.
+    // Every create in a multi returns a stat, because the tree cannot tell whether the client sent create2.
     assert_eq!(applied.subs.iter().map(|sub| sub.stat.is_some()).collect::<Vec<_>>(), [false, true, true, true, false]);
     assert_eq!(world.changes.len(), 7);
     assert!(world.changes.iter().all(|change| change.zxid == Zxid(1)));
@@ -313,7 +313,8 @@ fn paths_that_are_none_are_refused() {
     assert_eq!(world.delete("/").err, ErrorCode::BAD_ARGUMENTS);
 }
 
-/// A client may repeatedly create and delete a quota that covers all znodes.
+/// A client may repeatedly create and delete a quota, even one that covers all znodes. Each new quota must start with
+/// the current usage of its subtree.
 #[test]
 fn the_usage_of_a_new_quota_follows_all_earlier_changes() {
     let mut world = World::new();

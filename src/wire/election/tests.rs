@@ -12,7 +12,8 @@ mod captured {
     /// observer 4.
     pub(super) const LOOKING: &str =
         "00000000000000000000000100000000000000000000000000000001000000000000000000000002000000b2";
-    /// Server 1 adopted the better vote and round 7 from server 2. It repeated this when server 2 sent round 3.
+    /// Server 1's notification after it adopted server 2's better vote and its election round, 7. Server 1 sent the
+    /// same bytes again when server 2 later sent a vote of round 3.
     pub(super) const ROUND_7: &str =
         "00000000000000000000000200000000000000000000000000000007000000000000000000000002000000b2";
     /// Server 1 had elected server 2 in round 20. This is its reply to a LOOKING notification from server 2.

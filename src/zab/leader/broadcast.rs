@@ -33,13 +33,13 @@ pub(super) struct PendingSync {
     pub(super) link: Option<LinkId>,
     /// The sync waits until this zxid is committed.
     after: Zxid,
-    /// The sync waits until a quorum answers this ping round, the first one after its arrival.
+    /// The first ping round that starts after the sync arrived. The sync waits until a quorum answers that round.
     round: u64,
 }
 
 impl Leader {
-    /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. A caller that
-    /// keeps proposing without room makes the leader step down at twice these limits.
+    /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. If not, the
+    /// caller should stop proposing, because the leader steps down at twice these limits.
     pub fn has_room(&self) -> bool {
         self.outstanding.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX
     }
@@ -189,7 +189,8 @@ impl Leader {
         }
     }
 
-    /// The greatest value above `floor` that a quorum has reached.
+    /// The greatest value that a quorum of servers has reached, such as an acknowledged zxid or an answered ping round.
+    /// Only values above `floor` are considered.
     pub(super) fn held_by_quorum<T: Ord + Copy>(&self, reached: Vec<(T, ServerId)>, floor: T) -> Option<T> {
         self.held_by(reached, floor, |servers| self.options.contains_quorum(servers))
     }
@@ -244,7 +245,8 @@ impl Leader {
         self.links.get(&link).is_some_and(|link| self.ending_in_steps.contains(&link.server))
     }
 
-    /// Whether all possible next leaders are known to support closing a session in several transactions.
+    /// Whether all other voters are known to support closing a session in several transactions. They all matter,
+    /// because any of them may become the next leader.
     pub fn may_end_in_steps(&self) -> bool {
         let voters = self.options.membership.participants().map(|member| member.id);
         voters.filter(|id| *id != self.options.my_id).all(|id| self.ending_in_steps.contains(&id))

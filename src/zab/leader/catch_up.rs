@@ -32,8 +32,8 @@ use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
 /// Limit on the live traffic queued for a learner that has not acknowledged NEWLEADER yet. Below the limit, the
-/// learner's keep-alive pings extend the deadline for that ACK. At the limit they no longer do, so that the queue
-/// cannot grow forever.
+/// learner's keep-alive pings extend the deadline for that ACK. Once the limit is reached, pings no longer extend the
+/// deadline, so that the queue cannot grow forever.
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
@@ -62,7 +62,8 @@ impl Leader {
         }
     }
 
-    /// Resumes the catch-up of learners that waited for this server's own log. Call it periodically.
+    /// Resumes the catch-up of learners whose next records were not yet durable in this server's log. Call it
+    /// periodically.
     pub fn look_into_log(&mut self, history: &History) {
         let waiting = self.links.iter().filter(|(_, link)| link.is_waiting).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
@@ -76,7 +77,8 @@ impl Leader {
         self.links.values().filter(needs_log).map(|link| link.taken).min()
     }
 
-    /// Sends the next piece of records, and NEWLEADER after the last piece. All earlier pieces have been sent.
+    /// Sends the next piece of records, and NEWLEADER after the last piece. Call it only when all earlier pieces have
+    /// been sent.
     pub(super) fn catch_up(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_catching_up()) else { return };
         let mut sent = link.sent;
@@ -133,7 +135,7 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // Pause only untrusted non-members, and only once established: before that, there is no live traffic.
+        // Pause only an untrusted non-member. Before the leader is established, there is no live traffic to hold back.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {

@@ -105,7 +105,8 @@ impl Leader {
     /// Apache server or an earlier release was leader. If the leader generated a new id instead, that member would have
     /// to fetch a full snapshot.
     ///
-    /// The leader does not adopt the id of a history that began empty or with a restore, because its own data may be older and unrelated.
+    /// There is one exception: an id whose history began with an empty tree or with a restore is not adopted. The
+    /// leader's own data may be older than that history and unrelated to it.
     fn take_name(&mut self, told: HistoryId) {
         let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN) && !told.is_restored();
         if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
@@ -140,7 +141,7 @@ impl Leader {
         for id in waiting {
             self.say_epoch(now, id);
         }
-        // Ignore the result: no learner can have sent ACKEPOCH yet, so there is none to synchronize.
+        // The result is ignored: no learner has sent ACKEPOCH yet, so no learner is waiting to be synchronized.
         self.try_finish_election(now);
     }
 
@@ -205,12 +206,13 @@ impl Leader {
         self.has_quorum(&self.electing) || may_overrule && self.has_quorum(self.electing.union(&self.ahead))
     }
 
-    /// Whether this leader's history ends before the record of the proposed configuration, in the same epoch.
+    /// Whether this leader's log lacks the record of the proposed reconfiguration, although the leader's current epoch
+    /// is the epoch of that record.
     ///
-    /// If so, the leader may truncate the longer histories of proposed members, provided that a quorum of the committed
-    /// configuration is not ahead of this leader. That quorum has acknowledged neither the reconfiguration record nor a
-    /// later leader. So the reconfiguration never took effect, and the proposed members cannot have committed anything
-    /// on their own.
+    /// If so, the leader may truncate the longer histories of the servers that the reconfiguration adds. This requires
+    /// a quorum of the committed configuration whose servers are not ahead of this leader. Such a quorum has
+    /// acknowledged neither the reconfiguration record nor a later leader. So the reconfiguration never took effect,
+    /// and the added servers cannot have committed anything on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version
@@ -295,8 +297,8 @@ impl Leader {
             self.up_to_date(now, id);
         }
         if self.retires_at_tick.is_none() {
-            // The ACK that established this leader may be stale if this process was suspended. Clients are answered
-            // once a quorum has answered this ping.
+            // If this process was suspended, the quorum may have left since it acknowledged NEWLEADER. So ping the
+            // learners, and answer clients only after a quorum has replied.
             self.now = now;
             self.ping_all();
         }
@@ -313,8 +315,8 @@ impl Leader {
         }
     }
 
-    /// Reports that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). If there is no epoch
-    /// after `leader.maxTimeToWaitForEpoch`, the leader steps down without waiting for initLimit.
+    /// Reports that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). If the leader has not
+    /// chosen its epoch within `leader.maxTimeToWaitForEpoch`, it steps down without waiting for initLimit.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
         let Some(wait) = self.options.max_time_to_wait_for_epoch_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs

@@ -11,8 +11,9 @@ use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
-/// Time for clients to reconnect after the key is withdrawn, before the server without key support joins. The Java
-/// client waits up to a second.
+/// How long a server without key support must wait to join after the session password key is withdrawn. The delay lets
+/// clients reconnect and get passwords that this server can check. The Java client waits up to a second before it
+/// reconnects.
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// The leader's view of the session password key.
@@ -66,7 +67,7 @@ impl Leader {
             return is_any(KeyUse::Unused).then_some(KeyPlan::Use);
         }
         if is_any(KeyUse::InUse) {
-            // A learner uses a key that this leader lacks, because its history came from a server without key support.
+            // A learner uses a key that this leader lacks: the leader got its data from a server without key support.
             return Some(KeyPlan::Withdraw);
         }
         let may_come_back = self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.init_timeout());
@@ -76,15 +77,16 @@ impl Leader {
         (!may_come_back && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
     }
 
-    /// Records that the plan was proposed, so that all learners with key support will receive it.
+    /// Records that the leader has proposed `plan`. All learners with key support will receive that proposal, so their
+    /// recorded use of the key is updated now.
     pub fn key_proposed(&mut self, plan: KeyPlan) {
         for link in self.links.values_mut().filter(|link| link.key != KeyUse::Unable) {
             link.key = if plan == KeyPlan::Use { KeyUse::InUse } else { KeyUse::Unused };
         }
     }
 
-    /// Whether a connecting server must wait until clients have passwords that it can check. If so, its first packet is
-    /// kept for later.
+    /// Whether a connecting server must wait because it does not support the session password key. It may join once
+    /// clients have passwords that it can check. Until then the leader keeps the server's first packet.
     pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, server: ServerId, packet: &QuorumPacket) -> bool {
         let key = KeyUse::read(packet);
         let counts = self.options.is_member(server) || self.options.strangers == Strangers::Accepted;

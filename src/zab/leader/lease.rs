@@ -2,9 +2,9 @@
 //! those reads can be. If another leader has taken over and ended a client's session, this leader stops answering that
 //! client within two ticks.
 //!
-//! A follower that answers a ping followed this leader when the ping was sent. So the lease starts at the send time of
-//! the newest ping round that a quorum has answered. It does not start when the answers arrive, because they may have
-//! waited while this process was suspended.
+//! An answer to a ping proves that the follower still followed this leader when the ping was sent. So the lease starts
+//! at the send time of the newest ping round that a quorum has answered. It does not start when the answers are read,
+//! because they may have waited in the socket while this process was suspended.
 //!
 //! Other packets do not renew the lease, because they may have waited in a backlog. If a link is so saturated that the
 //! lease expires, all members stop taking requests, and the backlog drains.
@@ -52,11 +52,12 @@ impl Leader {
         }
     }
 
-    /// Answers the learners' lease requests, which confirms that they are up to date.
+    /// Answers the learners' lease requests. An answer confirms to the learner that it is up to date.
     ///
     /// This leader may have been replaced, so a learner's lease must not last much longer than the leader's own. The
-    /// leader therefore answers only if a quorum is known to have followed it no earlier than a quarter tick before the
-    /// request arrived. Otherwise it first pings the quorum.
+    /// leader therefore answers a request only if a quorum has answered a recent ping round. Recent means that the
+    /// round began at most a quarter tick before the request arrived. If there is no such round, the leader first
+    /// starts one.
     pub(super) fn answer_questions(&mut self) {
         if self.links.values().all(|link| link.questions.is_empty()) {
             return;

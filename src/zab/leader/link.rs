@@ -43,7 +43,8 @@ pub(super) struct Link {
     pub(super) stage: Handshake,
     pub(super) server: ServerId,
     pub(super) observer: bool,
-    /// The learner has acknowledged UPTODATE, so its history has every write that it ever acknowledged.
+    /// Whether the learner has acknowledged UPTODATE. With that ACK, a learner confirms that its history has every
+    /// write that it ever acknowledged.
     pub(super) is_proven: bool,
     /// The learner's reported use of the session password key.
     pub(super) key: KeyUse,
@@ -72,10 +73,11 @@ pub(super) struct Link {
     pub(super) lag: Lag,
     /// Unanswered pings in order, each with its round and the total bytes proposed before it.
     pub(super) pings: VecDeque<(u64, u64)>,
-    /// Sessions that have moved to another server, for the next ping: the learner closes their connections.
+    /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
+    /// closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// Progress of this link's send queue: the proposals counted in the leader's `proposed_bytes` up to this value are
-    /// known to have been sent. `proposed_bytes` minus this value estimates the link's backlog.
+    /// The leader's `proposed_bytes` as of the last proposal that is known to have been sent on this link. The current
+    /// `proposed_bytes` minus this value estimates the link's backlog.
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
@@ -128,8 +130,9 @@ impl Link {
         Some(packet)
     }
 
-    /// Records a lease request, or drops it if too many are unanswered. Dropping is safe, because the learner matches
-    /// each answer with its oldest unanswered request. Its lease then starts earlier, and so also ends earlier.
+    /// Records a lease request, or drops it if too many are unanswered. Dropping a request is safe. The learner matches
+    /// each answer with its oldest unanswered request, and starts its lease at the time that it sent that request. So a
+    /// dropped request can only make the lease end earlier.
     pub(super) fn asked(&mut self, now: Instant) {
         if self.questions.len() < QUESTIONS_MAX {
             self.questions.push_back(now);
@@ -152,7 +155,8 @@ impl Link {
         self.stage >= Handshake::AwaitNewLeaderAck
     }
 
-    /// Whether the link waits for other servers. The phase's deadline then applies instead of the link's.
+    /// Whether this learner's handshake cannot continue until other servers make progress. If so, the deadline of the
+    /// leader's phase applies instead of the link's deadline.
     pub(super) fn waits_for_others(&self) -> bool {
         matches!(self.stage, Handshake::AwaitEpoch | Handshake::AwaitEpochQuorum | Handshake::AwaitStart)
     }

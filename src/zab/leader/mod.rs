@@ -6,20 +6,20 @@
 //! - A proposal is committed when it is durable on a quorum of participants *and* all earlier proposals are committed.
 //! - An ACK counts only while its link is open, because a learner that reconnects may have truncated its log. The same
 //!   holds for the ACK of NEWLEADER, because a disconnected learner may follow another leader by now.
-//! - ACKEPOCH counts permanently, because it is a promise.
+//! - An ACKEPOCH still counts after its link closes, because the learner's promise to reject earlier epochs is durable.
 //!
-//! There are three differences from Apache.
+//! This leader differs from Apache's in three ways, which the next three paragraphs describe.
 //!
-//! A member that promised a later epoch to a failed leader cannot join this leader, and is kept waiting. After leading
-//! for initLimit, this leader steps down so that the next leader can choose an epoch above the promised one
-//! ([`Leader::promised_beyond`]). Stepping down and choosing a later epoch are always safe. A member that keeps
-//! reporting higher epochs causes at most one election per initLimit. A non-member causes none.
+//! A member may have promised a later epoch to another leader, which then failed. Such a member cannot join this
+//! leader, and is kept waiting. After leading for initLimit, this leader steps down so that the next leader can choose
+//! an epoch above the promised one ([`Leader::promised_beyond`]). Stepping down and choosing a later epoch are always
+//! safe. A member that keeps reporting higher epochs causes at most one election per initLimit. A non-member causes
+//! none.
 //!
-//! A leader can establish its epoch even if its quorum needs a member with a longer history. This is allowed only if
-//! every possible quorum contains a server that is not ahead of the leader. In that case no quorum can have
-//! acknowledged the member's extra records, so they are safely truncated. The case arises when a proposed configuration
-//! adds the member. That member cannot become leader itself, because the voters do not know it yet (seed 1250 of the
-//! simulator).
+//! A leader can establish its epoch even if its quorum needs a member with a longer history. The case arises when a
+//! proposed configuration adds that member. The member cannot become leader itself, because the voters do not know it
+//! yet (seed 1250 of the simulator). The leader proceeds only if every possible quorum contains a server that is not
+//! ahead of the leader. Then no quorum can have acknowledged the member's extra records, so truncating them is safe.
 //!
 //! A SYNC is answered only after a quorum has answered a ping sent after it. So a leader that was replaced without
 //! noticing answers no SYNC, and a read after a sync is linearizable.
@@ -130,9 +130,10 @@ pub enum LeaderAction {
         /// The last committed zxid.
         through: Zxid,
     },
-    /// This configuration is now active. It comes from the last record of the preceding `Commit` or, before
-    /// `Established`, from an earlier term. If `designated` is another server, this leader commits nothing more. Its
-    /// term then ends when all learners have left, or after syncLimit.
+    /// This configuration is now active. Its reconfiguration is the last record of the preceding `Commit`. If this
+    /// action comes before `Established`, an earlier term proposed the configuration instead. If `designated` is
+    /// another server, this leader commits nothing more. Its term then ends when all learners have left, or after
+    /// syncLimit.
     Activate {
         /// The new configuration.
         membership: Arc<Membership>,
@@ -142,8 +143,8 @@ pub enum LeaderAction {
     /// A quorum of the activated configuration has saved it as committed, so the `reconfig` client can be answered.
     /// From now on these servers can start without the servers of the previous configuration.
     Saved,
-    /// A learner forwarded a client request. Requests of one link keep their order. Pass a `sync` to
-    /// [`Leader::sync_request`] when its turn comes.
+    /// A learner forwarded a client request. Requests of one link keep their order. If the request is a `sync`, first
+    /// handle the requests before it, then pass it to [`Leader::sync_request`].
     Request {
         /// The learner's connection.
         link: LinkId,
@@ -258,9 +259,10 @@ pub struct Leader {
     syncs: VecDeque<PendingSync>,
     /// The zxid of the uncommitted reconfiguration. Its configuration is `options.last_seen`.
     reconfiguration: Option<Zxid>,
-    /// Set when another leader is designated: the tick after which this one steps down even if learners remain.
+    /// Set when a reconfiguration designates another leader. After this tick, this leader steps down even if learners
+    /// are still connected.
     retires_at_tick: Option<u64>,
-    /// A reconfiguration of this term that not enough servers are known to have saved.
+    /// A reconfiguration that this term has activated. Set until a quorum is known to have saved it.
     unsaved: Option<Unsaved>,
     /// See [`Leader::set_saving`].
     is_saving: bool,
@@ -270,7 +272,7 @@ pub struct Leader {
     /// The latest time passed in by the caller.
     now: Instant,
     tick: u64,
-    /// These two are cached from the options, because every packet needs them.
+    /// `half_tick` and `sync_timeout` are computed once from the options, because every packet needs them.
     half_tick: Duration,
     sync_timeout: Duration,
     next_half_tick: Option<Instant>,
@@ -290,8 +292,7 @@ impl Leader {
     /// If this server has no vote in `options.membership`, because it then cannot have won an election.
     pub fn new(options: Options, now: Instant, accepted: Epoch, current: Epoch, last_zxid: Zxid) -> Self {
         assert!(options.is_participant(options.my_id), "server {} leads without a vote", options.my_id.0);
-        // A record of an epoch implies that the log has that epoch's initial history; see the `zab` module
-        // documentation.
+        // Raise currentEpoch to the last record's epoch. The `zab` module documentation explains why this is safe.
         let current = current.max(last_zxid.epoch());
         let own_epoch = Epoch(options.epoch_of_configuration(accepted.max(current)).0 + 1);
         let mut leader = Self {
@@ -521,7 +522,8 @@ impl Leader {
         }
     }
 
-    /// Steps down if a member that has promised a later epoch is still waiting and this term has lasted initLimit.
+    /// Steps down if a member cannot join because it has promised a later epoch, so that the next leader can choose a
+    /// higher one. The leader does this only after its term has lasted initLimit.
     pub(super) fn make_room_for_promises(&mut self, now: Instant) {
         if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
             return;

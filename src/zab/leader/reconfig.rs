@@ -10,9 +10,9 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
 
-/// An activated configuration that a quorum has yet to save. A member saves the configuration when it learns of the
-/// activation, and only then answers the next ping or leaves for another leader. So a ping answer or a disconnect shows
-/// that the member has saved it.
+/// An activated configuration that a quorum has yet to save. A member saves the configuration as soon as it learns of
+/// the activation. Only after saving does it answer the next ping, or disconnect to follow another leader. So either
+/// event shows that the member has saved the configuration.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the activation.
@@ -61,8 +61,8 @@ impl Leader {
     }
 
     /// The configuration to send with NEWLEADER, which the learner activates at UPTODATE. Before the term is
-    /// established this is the newest configuration, because establishing the term activates it. Afterwards it is the
-    /// active configuration, because one that was proposed in this term may never commit.
+    /// established, the leader sends the newest configuration, because establishing the term activates it. Afterwards
+    /// the leader sends the active configuration, because a newer one that was proposed in this term may never commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
         if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
     }
@@ -96,10 +96,11 @@ impl Leader {
         }
     }
 
-    /// Sets whether this server is still saving a configuration. A learner may use a `sync` to ask whether a quorum has
-    /// saved a reconfiguration. Normally the leader answers a `sync` after a ping round. But a ping round always counts
-    /// the leader as part of the quorum, which is wrong while the leader is still saving. So during that time, a `sync`
-    /// is answered only after a quorum has logged a later proposal.
+    /// Sets whether this server is still saving a configuration. This affects how a `sync` is answered, because a
+    /// learner may use a `sync` to ask whether a quorum has saved a reconfiguration. Normally the leader answers a
+    /// `sync` after a ping round. But a ping round always counts the leader as part of the quorum, which is wrong while
+    /// the leader is still saving. So during that time, a `sync` is answered only after a quorum has logged a later
+    /// proposal.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
@@ -150,7 +151,8 @@ impl Leader {
         best.map_or(my_id, |link| link.server)
     }
 
-    /// Steps down after a handover once all learners have left, which shows that they know the new leader.
+    /// After a handover to another leader, steps down once all learners have disconnected. A learner disconnects when
+    /// it has learned of the new leader.
     pub(super) fn retire_if_alone(&mut self) {
         let is_alone = || self.links.values().all(|link| link.stage < Handshake::Serving);
         if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_alone() {

@@ -30,7 +30,7 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // Rank a resuming stranger higher: it has the snapshot, and times out unless the rest arrives soon.
+            // A stranger in this stage has its snapshot and would time out if kept waiting, so rank it as an observer.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
@@ -87,7 +87,8 @@ impl Leader {
         }
     }
 
-    /// Maximum bytes of proposals queued on this link. Untrusted strangers share the allowance of one member.
+    /// Maximum bytes of proposals queued on this link. All untrusted strangers together may queue only as much as one
+    /// member.
     pub(super) fn link_bytes_max(&self, link: &Link) -> u64 {
         if !self.is_limited(link) {
             return LINK_BYTES_MAX;

@@ -34,7 +34,7 @@ pub enum SyncPlan {
     Snap,
 }
 
-/// Decides for a learner whose history ends at `peer`.
+/// Chooses DIFF, TRUNC or SNAP for a learner whose last zxid is `peer`.
 pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     let last_processed = history.last_processed();
     // Apache treats an empty ring as beginning and ending at the tree's zxid.
@@ -54,7 +54,7 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else if peer == history.base() || history.contains(peer) || is_epoch_start {
         SyncPlan::Diff { announce: max, from: peer }
     } else {
-        // The learner's zxid lies between two of our records, so its tail diverges. Truncate only within one epoch.
+        // We lack the learner's last record. Send TRUNC if our next record is in the same epoch, and SNAP otherwise.
         let next = history.after(peer).next().map(|(zxid, _)| *zxid);
         match next {
             Some(next) if next.epoch() == peer.epoch() => SyncPlan::Trunc { to: history.before(peer) },

@@ -214,8 +214,9 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// Seed 1250 of the simulator: a reconfiguration that adds server 4 is logged but not committed. Then only three of the
-/// four servers are up, and the others do not know that server 4 may lead.
+/// Seed 1250 of the simulator: server 4 has logged the reconfiguration that adds it, but the record is not committed.
+/// Only three of the four servers are up, so the leader needs server 4 despite its longer history. Server 4 cannot be
+/// elected instead, because the others do not know that it may lead.
 #[test]
 fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -242,8 +243,9 @@ fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
     }
 }
 
-/// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration. They may have committed more on
-/// their own, but only if the old quorum has acknowledged the proposal or a later leader.
+/// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration, so they may have committed
+/// records without this leader. That is possible only if a quorum of the old configuration has acknowledged the
+/// reconfiguration or a later leader. Otherwise this leader may truncate their longer histories.
 #[test]
 fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -266,8 +268,8 @@ fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal()
     }
 }
 
-/// Two of four voters overlap with every quorum. They still must not overrule a voter with a longer history, because
-/// they may not know the newest configuration.
+/// Every quorum of four voters includes server 1 or server 2. Even so, these two must not establish a leader that
+/// truncates another voter's longer history, because they may not know the newest configuration.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -285,7 +287,8 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// An Apache server may have been leader since the other servers received the history id.
+/// A leader can lack the history id that its members have. This happens if an Apache server was leader after the
+/// members received the id.
 #[test]
 fn a_leader_without_a_name_for_its_history_takes_that_of_a_member() {
     for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
@@ -605,7 +608,7 @@ fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
         let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(8)), current: None };
         assert_eq!(feed(&mut next, A, follower_info(2, 5)), [save]);
     }
-    // A member that has disconnected causes no election. One that connects after initLimit causes an election at once.
+    // The leader stays if that member has disconnected. If it returns after initLimit, the leader steps down at once.
     let mut leader = established();
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 7));
@@ -948,7 +951,8 @@ fn the_lease_counts_from_when_the_pings_were_sent_that_a_quorum_answered() {
     assert_eq!(leader.serves_until(), woken + lease);
 }
 
-/// A backlog delivers packets without a pause, even after the follower has left and elected another leader.
+/// Packets must not renew the leader's lease. Old packets can keep arriving from a backlog even after the follower has
+/// left and elected another leader.
 #[test]
 fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     let (step, lease) = (Duration::from_millis(500), Duration::from_secs(3));

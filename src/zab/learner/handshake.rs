@@ -27,8 +27,9 @@ impl Learner {
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info));
     }
 
-    /// Handles LEADERINFO. A new epoch is saved before it is acknowledged. An already accepted epoch is not promised
-    /// again, because it may have been another leader's. An older epoch is rejected.
+    /// Handles LEADERINFO. The learner saves a new epoch before acknowledging it, and rejects an older epoch. If it has
+    /// already accepted this epoch, it may have promised the epoch to another leader. It then acknowledges the epoch,
+    /// but asks this leader not to count it towards the quorum.
     pub(super) fn leader_info(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
         if packet.kind != PacketType::LEADERINFO {
             let why = match packet.kind {
@@ -58,7 +59,7 @@ impl Learner {
             return Err(Refusal::protocol(why));
         }
         if epoch > EPOCH_MAX {
-            // Accepting an epoch cannot be undone, and no later leader could choose a higher one than this.
+            // Accepting an epoch cannot be undone, and this one would leave no higher epoch for a later leader.
             return Err(Refusal::protocol(format!(
                 "the leader's epoch {:#x} exceeds the maximum {:#x}",
                 epoch.0, EPOCH_MAX.0
@@ -104,10 +105,11 @@ impl Learner {
     /// Whether this server's data may belong to a different history than the leader's, so that zxids cannot be
     /// compared.
     ///
-    /// Normally the history ids decide, but there are two special cases. First, records of epoch 0 come from a
-    /// standalone server, and two such servers have different records with the same zxids. Second, data from Apache or
-    /// from earlier releases has no id. Such data is suspect if one of our leaders started the leader's history, either
-    /// empty or from a restore. Every server that shares that history has received its id.
+    /// Normally it is enough to compare the history ids, but there are two special cases. First, records of epoch 0
+    /// come from a standalone server, and two such servers have different records with the same zxids. Second, data
+    /// from Apache or from earlier releases has no id. Such data is treated as foreign if the leader's id shows that
+    /// its history began with an empty tree or with a restore. Such a history has had an id from its start, so every
+    /// server that shares it has the id.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
@@ -123,11 +125,11 @@ impl Learner {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }
 
-    /// Whether truncating to `zxid` suggests that the leader has lost its data. Used when the history ids cannot
-    /// decide.
+    /// Whether a TRUNC to `zxid` suggests that the leader has lost its data. The check applies only if this server or
+    /// the leader has no history id, so that the ids cannot be compared.
     ///
-    /// A later leader often discards the end of an earlier epoch. It is rare that a leader discards everything, or
-    /// records of its own epoch.
+    /// It is normal for a leader to truncate the last records of an earlier epoch. A truncation is suspect only if it
+    /// removes all records, or records of the leader's own epoch.
     pub fn is_suspect_rollback(&self, zxid: Zxid) -> bool {
         let is_unproven = self.told_history() == HistoryId::UNKNOWN || self.leaders_history == HistoryId::UNKNOWN;
         is_unproven && zxid < self.last_logged && (zxid == Zxid::ZERO || self.epoch <= self.last_logged.epoch())
@@ -141,7 +143,7 @@ impl Learner {
 
     /// Sends ACKEPOCH with the current epoch, or with -1 if the leader must not count this learner.
     fn acknowledge_epoch(&mut self, current: Option<Epoch>) {
-        // A learner that hides its history must not help to establish a leader whose history may be shorter.
+        // With `want_snapshot`, the leader cannot see whether this learner is ahead, so it must not count the learner.
         let (current, last) = if self.options.want_snapshot { (None, HIDDEN) } else { (current, self.last_logged) };
         let current =
             current.filter(|_| self.options.is_counted).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));

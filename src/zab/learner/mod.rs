@@ -5,7 +5,7 @@
 //! - Records are appended to the log without gaps (ZOOKEEPER-4925).
 //! - Proposals that are uncommitted at NEWLEADER stay in memory until their commit or UPTODATE (ZOOKEEPER-4394).
 //! - The history becomes durable first, then currentEpoch is saved, then NEWLEADER is acknowledged.
-//! - No proposal is acknowledged before NEWLEADER is.
+//! - The learner acknowledges NEWLEADER before it acknowledges any proposal.
 //! - Packets are queued while a synchronization step waits for the disk.
 //!
 //! Installing a large snapshot may take minutes. Meanwhile the learner sends PING twice a tick if the leader accepts
@@ -37,8 +37,8 @@ use crate::wire::session_key::KeyUse;
 /// reconnects. [`Learner::is_full`] applies back-pressure long before that.
 pub const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// The learner reads slowly once more than this many bytes of packets wait for a snapshot installation. The leader
-/// reads these records from its log, so the learner need not buffer them.
+/// While a snapshot is being installed, incoming packets are queued. Above this many queued bytes, the learner slows
+/// down its reading. That is harmless, because the leader can read the remaining records from its log later.
 const INSTALLING_BYTES_MAX: usize = 8 << 20;
 
 /// An action for the learner's caller. Actions must be performed in order.
@@ -79,10 +79,10 @@ pub enum LearnerAction {
         /// The zxid in the SNAP packet.
         zxid: Zxid,
     },
-    /// This configuration (`Membership::to_text`) was proposed. It becomes the last seen one, and its quorum is needed
-    /// too. This action precedes the `Append` of the proposing record, and the configuration must be durable no later
-    /// than that record. If it came with NEWLEADER (`is_awaited`), answer with [`Learner::configuration_saved`] once it
-    /// is durable.
+    /// This configuration (`Membership::to_text`) was proposed. It becomes the last seen configuration, so from now on
+    /// a quorum is needed in both it and the active one. This action precedes the `Append` of the reconfiguration's
+    /// record. The caller must make the configuration durable no later than that record. If the configuration came with
+    /// NEWLEADER (`is_awaited`), answer with [`Learner::configuration_saved`] once it is durable.
     ConfigurationSeen {
         /// The configuration.
         text: Bytes,
@@ -195,7 +195,8 @@ pub struct Learner {
     /// The last record given to the log.
     appended: Zxid,
     durable: Zxid,
-    /// Proposals before UPTODATE that are not in the log; the first `committed_count` of them are committed.
+    /// Proposals that arrived before UPTODATE and are not in the log yet. The first `committed_count` of them are
+    /// committed.
     unlogged: VecDeque<(Zxid, Bytes)>,
     committed_count: usize,
     /// In the log, not committed.
@@ -215,7 +216,7 @@ pub struct Learner {
     /// Packets that wait for the disk.
     inbox: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
-    /// Pings that wait for the touched sessions.
+    /// The leader's pings that are not answered yet. Each answer needs the list of touched sessions from the caller.
     pings: VecDeque<QuorumPacket>,
     /// Syncs of clients that the leader has not answered.
     syncs: usize,
@@ -235,8 +236,7 @@ impl Learner {
         current: Epoch,
         last_logged: Zxid,
     ) -> Self {
-        // A record of an epoch implies that the log has that epoch's initial history; see the `zab` module
-        // documentation.
+        // Raise currentEpoch to the last record's epoch. The `zab` module documentation explains why this is safe.
         let current = current.max(last_logged.epoch());
         Self {
             options,
@@ -325,7 +325,7 @@ impl Learner {
         }
     }
 
-    /// Reports that snapshot bytes arrived, which restarts the leader's timeout.
+    /// Reports that snapshot bytes arrived. This shows that the leader is alive, so the learner restarts its timeout.
     pub fn heard(&mut self, now: Instant) {
         self.heard = now;
     }
@@ -350,8 +350,8 @@ impl Learner {
         }
     }
 
-    /// The deadline for the next call to [`Learner::tick`]. During a disk operation the leader does not time out, and
-    /// the timer drives keep-alive pings.
+    /// The deadline for the next call to [`Learner::tick`]. While the learner waits for its own disk, it does not check
+    /// the leader for a timeout. The timer then only schedules keep-alive pings.
     pub fn timer(&self) -> Option<Instant> {
         match self.phase {
             LearnerPhase::Dead | LearnerPhase::SavingAccepted => None,
@@ -373,8 +373,9 @@ impl Learner {
         }
     }
 
-    /// Whether the caller should read slowly from the leader until the disk operation completes. Waiting for COMMIT or
-    /// UPTODATE never causes back-pressure, because those packets still have to be read.
+    /// Whether the caller should read slowly from the leader until the disk operation completes. Records that wait for
+    /// a COMMIT or for UPTODATE never cause back-pressure, because the learner must keep reading to receive those
+    /// packets.
     pub const fn is_full(&self) -> bool {
         let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.gives_signs;
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { WAITING_BYTES_MAX / 4 };

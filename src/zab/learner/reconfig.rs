@@ -10,7 +10,8 @@ use crate::wire::op::OpCode;
 use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 impl Learner {
-    /// Records the designated leader, whose id starts the data of COMMITANDACTIVATE and INFORMANDACTIVATE.
+    /// Records which leader a reconfiguration designates. That leader's id is the first field in the data of
+    /// COMMITANDACTIVATE and INFORMANDACTIVATE.
     pub(super) fn will_activate(&mut self, zxid: Zxid, data: Option<&Bytes>) -> Result<(), Refusal> {
         let leader = data.and_then(|data| Reader::new(data).i64().ok()).map(ServerId);
         let leader =
@@ -21,7 +22,8 @@ impl Learner {
         Ok(())
     }
 
-    /// Call this before appending a record, so that a configuration that it proposes is saved first.
+    /// If the record is a reconfiguration, asks the caller to save its configuration. Call this before appending the
+    /// record, so that the configuration is saved first.
     pub(super) fn see_configuration(&mut self, zxid: Zxid, record: &Bytes) {
         if let Some(text) = configuration_of(record) {
             self.proposed_configurations.push_back((zxid, text.clone()));
@@ -29,8 +31,9 @@ impl Learner {
         }
     }
 
-    /// Activates a committed record's configuration if the leader asked for that. A reconfiguration with a plain COMMIT
-    /// is old history, and NEWLEADER carries the current configuration.
+    /// Activates a committed record's configuration if the leader sent COMMITANDACTIVATE or INFORMANDACTIVATE for it. A
+    /// reconfiguration with a plain COMMIT is an old one that is replayed during synchronization. It needs no
+    /// activation, because NEWLEADER carries the current configuration.
     pub(super) fn activate_committed(&mut self, zxid: Zxid) {
         let text = self.proposed_configurations.pop_front_if(|(proposed, _)| *proposed <= zxid);
         while self.activations.pop_front_if(|(activated, _)| *activated < zxid).is_some() {}

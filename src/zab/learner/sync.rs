@@ -5,8 +5,8 @@
 //! commit or for UPTODATE.
 //!
 //! Under load, all writes made during a snapshot's transfer and installation can arrive between NEWLEADER and UPTODATE.
-//! They are logged as they are committed, and only their ACKs wait. Buffering them until UPTODATE would take unbounded
-//! memory, so a server that needs a snapshot could never rejoin under load.
+//! The learner logs each of them as soon as it is committed, and delays only the ACKs. Buffering the records until
+//! UPTODATE would take unbounded memory, so a server that needs a snapshot could never rejoin under load.
 
 use bytes::Bytes;
 
@@ -46,7 +46,7 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
-            // Ask for a snapshot instead: it shows which data would be lost, and the storage keeps the replaced files.
+            // Ask for a snapshot instead: unlike TRUNC, it shows what would be lost, and the old files are kept.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
@@ -174,9 +174,10 @@ impl Learner {
     /// UPTODATE, the learner would vote under a configuration that no quorum of the previous one has accepted (seed
     /// 1319 of the simulator).
     ///
-    /// A configuration whose version is from any other epoch is not such a proposal, because the start of this term
-    /// activates it. Either an earlier term proposed it, or the configuration files were kept when the data was wiped.
-    /// After a wipe, an Apache leader restarts at epoch 1, regardless of its configuration's version.
+    /// The result is false if the configuration's version is from any other epoch, because the start of this term
+    /// activates such a configuration. A version from an earlier epoch was proposed in an earlier term. A version from
+    /// a later epoch means that the data was wiped but the configuration files were kept. After a wipe, an Apache
+    /// leader restarts at epoch 1, regardless of its configuration's version.
     fn is_only_proposed(&self, text: &[u8]) -> bool {
         version_of(text)
             .map(Zxid)
@@ -228,7 +229,7 @@ impl Learner {
 
     fn sync_inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
         if self.unlogged.get(self.committed_count).is_none_or(|(next, _)| *next != zxid) {
-            // An observer may have received uncommitted proposals. INFORM overrides them.
+            // This INFORM matches no queued proposal. Drop the uncommitted proposals and use the INFORM's record.
             self.drop_uncommitted();
             self.sync_proposal(zxid, data)?;
         }
@@ -285,8 +286,9 @@ impl Learner {
         self.unblocked(now, LearnerPhase::AwaitUpToDate);
     }
 
-    /// Handles UPTODATE. Sends the second ACK, unless this server must prove its history first. Then logs the waiting
-    /// proposals and acknowledges the durable ones.
+    /// Handles UPTODATE. First acknowledges it, unless this server may have lost acknowledged writes. In that case the
+    /// ACK waits until the caller has recorded that the history is complete again. Then logs the waiting proposals and
+    /// acknowledges the durable ones.
     fn up_to_date(&mut self) {
         self.owes_proof = true;
         if self.options.is_counted {

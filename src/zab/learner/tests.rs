@@ -464,7 +464,7 @@ fn signs_of_life_go_to_a_leader_that_accepts_them_while_the_disk_works() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // Our leader can keep the backlog in its log, so the learner applies back-pressure. An Apache leader cannot.
+        // Back-pressure applies only with our leader, because an Apache leader cannot leave the backlog in its log.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -687,8 +687,8 @@ fn an_epoch_that_has_no_next_is_refused() {
     }
 }
 
-/// A leader alone may raise a learner's epoch only a little. Otherwise any peer at the leader's address could exhaust
-/// the epochs of all members.
+/// A learner accepts only a small epoch increase if no other server confirms the leader's epoch. Otherwise any peer at
+/// the leader's address could exhaust the epochs of all members.
 #[test]
 fn one_leader_alone_raises_the_epoch_a_little_only() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {

@@ -7,9 +7,9 @@ use super::records::Txn;
 use crate::ids::{Epoch, ServerId};
 
 impl Cluster {
-    /// Checks that an established leader's history contains all commits of earlier epochs. That whole history is now
-    /// committed. A leader may be established after a leader of a later epoch. It can then commit nothing, and its
-    /// history is a prefix of the committed one.
+    /// Checks that a newly established leader's history contains all commits of earlier epochs. Establishing the leader
+    /// commits its whole history. A stale leader can still become established after the leader of a later epoch. The
+    /// stale leader can commit nothing new, so its history must be a prefix of the committed history.
     pub(super) fn check_established(&mut self, id: ServerId, epoch: Epoch) {
         let needed = self.growth.iter().filter(|(earlier, _)| *earlier < epoch).map(|(_, len)| *len).max().unwrap_or(0);
         let log = self.nodes[&id].log.clone();
@@ -23,8 +23,8 @@ impl Cluster {
         self.committed(id, epoch, &log);
     }
 
-    /// Agreement and total order: a leader's commits extend the committed history. They may also be a prefix of it,
-    /// because ACKs can arrive late.
+    /// Checks agreement and total order: the records that a leader has committed must extend the cluster's committed
+    /// history. They may also be only a prefix of that history, because a replaced leader can receive its ACKs late.
     pub(super) fn check_leader(&mut self, id: ServerId, epoch: Epoch) {
         let tree = self.nodes[&id].log[..self.nodes[&id].applied].to_vec();
         self.committed(id, epoch, &tree);

@@ -493,7 +493,7 @@ impl Cluster {
             learner.request(SessionId(7), 1, OpCode::CREATE, Bytes::from_static(b"/a"), Vec::new());
             return self.carry_out(id);
         }
-        // Mostly write to the newest leader, so that a replaced leader often has no uncommitted proposals to wait for.
+        // Mostly write to the newest leader, so that the runs often include a replaced leader that is idle.
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {

@@ -33,22 +33,22 @@ use zoo_server::wire::stat::Stat;
 use zoo_server::wire::txn::{Txn, TxnRecord};
 use zoo_server::wire::watch_event::{decode_event, put_event_frame};
 
-/// Options: TTL znodes can be created.
+/// A bit of the input's options byte: TTL znodes can be created.
 pub const EXTENDED_TYPES: u8 = 1;
-/// Options: quotas are enforced.
+/// A bit of the input's options byte: quotas are enforced.
 pub const ENFORCE_QUOTA: u8 = 2;
-/// Options: ACL checks are skipped.
+/// A bit of the input's options byte: ACL checks are skipped.
 pub const SKIP_ACL: u8 = 4;
-/// Options: `reconfig` is enabled.
+/// A bit of the input's options byte: `reconfig` is enabled.
 pub const RECONFIG: u8 = 8;
-/// Options: TTL znodes use the format of 3.5.3.
+/// A bit of the input's options byte: TTL znodes use the format of ZooKeeper 3.5.3.
 pub const EMULATE_353: u8 = 16;
 
-/// Steps: time goes by.
+/// The code of an input step that advances the time.
 pub const TIME: u8 = 13 << 2;
-/// Steps: a batch ends.
+/// The code of an input step that ends the current batch.
 pub const CUT: u8 = 14 << 2;
-/// Steps: the connection is lost.
+/// The code of an input step that drops the connection.
 pub const LOST: u8 = 15 << 2;
 
 /// What `super:super` hashes to.
@@ -201,7 +201,7 @@ impl World {
             }
         }
         for path in self.pipeline.container_candidates(self.now()) {
-            // Deleting one container may make another a candidate, but never disqualifies a candidate.
+            // Deleting one container never saves another from deletion, so every delete here must succeed.
             let done = self.write_of_our_own(|pipeline, now, sink| pipeline.delete_container(now, &path, sink));
             assert_eq!(done.err, ErrorCode::OK, "{path} was a candidate a moment ago");
         }
@@ -439,7 +439,7 @@ impl World {
                 self.tally.done += u64::from(op != OpCode::PING);
             } else {
                 assert!(header.err.name().is_some(), "{} is no error", header.err);
-                // A multiRead that turns out to be undecodable midway keeps the results before it, as in Apache.
+                // If a multiRead cannot be decoded to its end, the error reply keeps the earlier results, as in Apache.
                 let is_midway = op == OpCode::MULTI_READ && header.err == ErrorCode::MARSHALLING_ERROR;
                 if is_midway && !reader.is_empty() {
                     check_body(op, &mut reader).unwrap_or_else(|error| panic!("the answer of {op}: {error}"));

@@ -6,8 +6,9 @@
 //! block:  u16 (bit 15: the file ends here, no zeros follow; bits 0-12: bytes that follow, 4096 at most) | bytes
 //! ```
 //!
-//! A new file starts at each block that begins with a segment header, a marker or a snapshot's header frame. The file
-//! is named after the content of that header, as a careless operator might name it.
+//! To decode an input, its blocks are split into files. A new file starts at each block that begins with a segment
+//! header, a durable marker or a snapshot's header frame. The file's name is derived from the content of that header,
+//! as a careless operator might derive it.
 
 use std::collections::BTreeMap;
 

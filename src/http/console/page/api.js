@@ -5,7 +5,10 @@ const REQUEST_TIMEOUT_MS = 20_000;
 const POLL_TIMEOUT_MS = 5000;
 const RANGE_MS = { live: 60_000, minutes: 300_000, hour: 3_600_000 };
 
-/** The login's token is in sessionStorage. Unlike a cookie, it reaches neither other ports nor other sites' requests. */
+/**
+ * The login's token is kept in sessionStorage. A browser would send a cookie to other ports of this host too, and with
+ * requests that other sites trigger.
+ */
 const TOKEN = "login";
 
 /** Calls an endpoint. Throws an error with the server's `code` and `message`. */
@@ -59,7 +62,7 @@ const rateOf = (point, series) => ((series?.[COUNT] ?? 0) * 1000) / point.ms;
 
 const [REFRESH_MIN_MS, REFRESH_MAX_MS] = [2000, 15_000];
 
-/** A list waits this many times as long as its last request took, so that large ones cost the server little. */
+/** The pause before a list reloads is this multiple of its last request's duration, so large lists reload rarely. */
 const REFRESH_FACTOR = 50;
 
 /** Loads data on demand and from time to time. `show(data, error)` receives only the newest result. */

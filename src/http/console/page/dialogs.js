@@ -51,7 +51,7 @@ function loginDialog(schemes, done) {
 
 /** An editor for data. Returns its `element`, and a function for the content in Base64. */
 function dataEditor(bytes) {
-  // A text area would silently change carriage returns.
+  // Data with a carriage return is not editable as text, because a text area would silently change that byte.
   const editable = (data) => (data.includes(13) ? null : toText(data));
   let mode = editable(bytes) == null ? "hex" : "text";
   const area = h("textarea.code", { rows: 9, "aria-label": "Data", spellcheck: "false", autofocus: true });
@@ -85,7 +85,8 @@ const parentPath = (path) => path.slice(0, path.lastIndexOf("/")) || "/";
 
 const subject = (znode, note) => h("p.muted", null, h("span.code", null, znode.path), note && ` · ${note}`);
 
-// Each dialog sends the version that the user saw when it opened. `done(path)` shows a znode afterwards.
+// Each dialog sends the znode version that was shown when the dialog opened. After a successful change, it calls
+// `done(path)` to show the znode at `path`.
 
 function createDialog(parent, done) {
   const data = dataEditor(new Uint8Array());

@@ -7,7 +7,7 @@ function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes ?? {})) {
     if (value == null || value === false) continue;
     if (name.startsWith("on")) element[name] = value;
-    // The content security policy forbids the attribute, but allows the property.
+    // The content security policy forbids the `style` attribute, but allows the `style` property.
     else if (name === "style") element.style.cssText = value;
     else element.setAttribute(name, value === true ? "" : value);
   }

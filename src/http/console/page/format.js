@@ -29,7 +29,7 @@ function duration(ms) {
 
 const clock = (wall) => new Date(wall).toLocaleTimeString("en-GB");
 
-// Swedish dates are ISO 8601.
+// The Swedish locale is used because it formats dates as ISO 8601 does.
 const dateTime = (wall) => new Date(wall).toLocaleString("sv-SE");
 
 const fromBase64 = (text) => Uint8Array.from(atob(text), (letter) => letter.charCodeAt(0));

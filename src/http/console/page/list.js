@@ -25,7 +25,7 @@ function pagedList({ label, load, render, nothing, showError = (error) => empty(
   function pagerOf({ total, step, rows }) {
     const turn = (name, glyph, target) => {
       const isPossible = target >= 0 && target < total && target !== offset;
-      // A disabled button would lose the keyboard focus on the last page.
+      // Use `aria-disabled`: with `disabled`, the button would lose the keyboard focus on reaching the last page.
       return h("button.icon", { type: "button", "aria-label": name, title: name, "aria-disabled": String(!isPossible), onclick: () => isPossible && go(target) }, glyph);
     };
     const range = total > step ? `${count(offset + 1)}–${count(offset + rows.length)} of ${count(total)}` : `${count(total)} in total`;

@@ -74,7 +74,7 @@ function route() {
   entry.view ??= entry.build();
   if (current?.name !== name) {
     byId("view").replaceChildren(entry.view.element);
-    // The link that led here may be gone, and the focus with it.
+    // If the focused link was removed with the old view, move the keyboard focus to the new view.
     if (current && document.activeElement === document.body) byId("main").focus();
   }
   current = { name, view: entry.view };
@@ -84,7 +84,7 @@ function route() {
   render();
 }
 
-/** A hidden or paused page sends no requests, so the server samples rarely and probes nobody. */
+/** A hidden or paused page sends no requests, so the server takes fewer samples and does not probe other members. */
 async function keepPolling() {
   for (;;) {
     const next = new Promise((resolve) => setTimeout(resolve, POLL_PERIOD_MS));

@@ -14,7 +14,10 @@ const STAGES = {
 /** The chart of rates shows this many operations, one per color. */
 const OPERATIONS_SHOWN = 5;
 
-/** One row for each series in `group`. Percentiles cannot be added up, so a row has their median and their worst value. */
+/**
+ * One row for each series in `group`. The percentiles of several points cannot be combined exactly. So a row shows the
+ * median of each percentile over all points, and the highest maximum.
+ */
 function summaries(group) {
   const points = model.points[model.range];
   const totalMs = points.reduce((sum, point) => sum + point.ms, 0);
@@ -68,7 +71,7 @@ function requestsView() {
     patch(operations, summaryTable("Operation", busiest, shown));
     patch(stages, summaryTable("Stage", summaries("stages").sort((one, other) => order.indexOf(one.name) - order.indexOf(other.name)), shown));
     patch(title, shown ? `Latency of ${shown.group === "stages" ? "the stage " : ""}${shown.name}` : "Latency");
-    // Colors follow the names, so that they do not swap when two rates cross.
+    // Assign the colors in the order of the names, so that two lines do not swap colors when their rates cross.
     rates.draw(busiest.slice(0, OPERATIONS_SHOWN).map((row) => row.name).sort().map((name, index) =>
       ({ name, color: index + 1, value: (point) => rateOf(point, point.operations[name]) })));
     latencies.draw([["p50", P50, 3], ["p99", P99, 1], ["p99.9", P999, 2], ["max", MAX, 0]].map(([name, position, color]) =>

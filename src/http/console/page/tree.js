@@ -108,7 +108,7 @@ function treeView() {
   const logIn = (kind) => user?.schemes.length > 0 && button("Log in", () => loginDialog(user.schemes, identityChanged), kind);
 
   async function logOut() {
-    // If the server does not get this, the login expires by itself.
+    // Ignore a failed request, because the login expires by itself.
     await post("logout").catch(() => {});
     sessionStorage.removeItem(TOKEN);
     identityChanged();

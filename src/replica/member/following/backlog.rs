@@ -7,13 +7,15 @@ use crate::replica::core::{BATCH_COST_MAX, Core};
 use crate::storage::log::{Batch, BatchBuilder};
 use crate::zab::WAITING_BYTES_MAX;
 
-/// Maximum bytes of records that wait for log space before the learner disconnects. The learner needs its own limit,
-/// because the leader does not drop an observer for missing ACKs. The limit exceeds the leader's in-memory history (64
-/// MiB, `zab::history`), so that a learner with a slow disk can join.
+/// Maximum bytes of records that may wait for log space. Above this limit the learner disconnects. The learner cannot
+/// rely on the leader to disconnect it, because the leader expects no ACKs from an observer. A joining learner may
+/// receive the leader's whole in-memory history at once (64 MiB, `zab::history`). The limit is higher than that, so
+/// that a learner with a slow disk can still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The limit for records that wait for log space, until the log has caught up for the first time. It is higher than the
-/// normal limit, because the records that were queued during a long disk operation arrive all at once.
+/// The limit on records that wait for log space while the learner is joining. It applies until the backlog is first
+/// empty after the learner has started serving. It is higher than the normal limit, because all records received during
+/// a long disk operation, such as installing a snapshot, enter the backlog at once.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
 /// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot
@@ -23,7 +25,7 @@ pub(crate) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
 /// Collects records into batches, and holds the batches until the log has space.
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Records for the log, at the end of the turn.
+    /// The batch that collects incoming records. It is normally handed to the log at the end of the event loop turn.
     open: BatchBuilder,
     open_records: u64,
     /// Batches that wait for log space, oldest first, with their record counts.
@@ -54,7 +56,7 @@ impl Backlog {
     /// Hands the turn's records to the log, as far as they fit. Returns false if the backlog exceeds its limit.
     #[must_use]
     pub(super) fn flush(&mut self, core: &mut Core, is_serving: bool) -> bool {
-        // While batches wait, let the open one grow. The log's inbox holds only a few batches, so they must be large.
+        // While older batches wait, keep filling the open one. The log queues only a few batches, so keep them large.
         if self.held.is_empty() {
             self.hold_open();
         }

@@ -113,8 +113,9 @@ impl Forwarding {
         false
     }
 
-    /// Call this before a committed record is applied. Ends the open segment if a read of the client waits for the
-    /// state before the record.
+    /// Call this before a committed record is applied. If the record is a local client's write, that client may have
+    /// earlier reads that must not see the write. The open segment is then ended, so that those reads get their own
+    /// tree version.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
         // A session close that takes several transactions starts with a createSession record, so match that too.
@@ -199,8 +200,8 @@ impl Forwarding {
         oldest
     }
 
-    /// The session stays alive, but the leader does not allow it here. Closes the connection, so that the client tries
-    /// another server.
+    /// Handles a revalidation in which the session is alive, but the leader does not let this server take it over.
+    /// Closes the connection, so that the client tries another server.
     pub(super) fn handle_withheld(&mut self, core: &mut Core, session: SessionId) {
         let Some(Returning { connection, .. }) = self.take_returning(session) else { return };
         if !self.revalidating.contains_key(&session) {
@@ -213,7 +214,7 @@ impl Forwarding {
     pub(super) fn handle_revalidated(&mut self, core: &mut Core, session: SessionId, is_valid: bool) {
         let Some(Returning { connection, timeout_ms, is_checked }) = self.take_returning(session) else { return };
         if !is_checked && !is_valid {
-            // The password was unverified, so change nothing: the session's real client may be connected here.
+            // The client has not proven that it owns the session, so leave any existing connection of it untouched.
             return core.reply(connection, ReplyKind::Refused);
         }
         if !is_checked {
@@ -224,7 +225,7 @@ impl Forwarding {
             // connection.
             self.waiting.forget_requests(session);
         } else {
-            // Remove the session's entry now. No closeSession will, and any client can send made-up session ids.
+            // Forget the invalid session now. No closeSession will follow, so made-up session ids would leak memory.
             self.waiting.forget(session);
         }
         let now = core.now().instant;

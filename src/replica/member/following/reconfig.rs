@@ -78,8 +78,8 @@ impl Reconfiguration {
 pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u8], is_awaited: bool) -> Step {
     if cx.is_reconfig_enabled() {
         match parse(text) {
-            // Ignore an outdated reconfiguration received during catch-up. NEWLEADER's configuration always replaces
-            // the last seen one.
+            // Ignore an outdated reconfiguration that is replayed during catch-up. A configuration sent with NEWLEADER
+            // is never ignored.
             Some(membership) if !is_awaited && membership.version <= cx.configurations.active().version => {}
             Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, Arc::new(membership)),
             None => tracing::error!(
@@ -106,9 +106,10 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
 }
 
 /// Whether this server can safely follow the leader while keeping its own configuration. Without `reconfigEnabled` a
-/// server never saves another configuration (ZOOKEEPER-3829), and the operator keeps the files equal. Following is
-/// unsafe if the ensemble was reconfigured. An Apache server follows anyway, and acknowledges a reconfiguration that it
-/// does not save. After a restart, such servers can form a quorum of the old configuration and elect a second leader.
+/// server never saves another configuration (ZOOKEEPER-3829), and the operator must keep the configuration files of all
+/// servers equal. So following is unsafe if the ensemble was reconfigured: this server would acknowledge a
+/// configuration that it does not save. An Apache server does follow in that case. After a restart, several such
+/// servers can form a quorum of the old configuration and elect a second leader.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {

@@ -23,8 +23,8 @@ use crate::storage::epochs::EpochChange;
 use crate::tree::{Loss, Tree};
 use crate::zab::Learner;
 
-/// The leader's history id, if it should be saved now. It is saved together with the `current` epoch, when this member
-/// has the leader's data. A member without data saves it at once.
+/// The leader's history id, if it should be saved now. A member with data saves the id only when it saves the leader's
+/// epoch as `current`, because it then has the leader's data. A member without data saves the id at once.
 pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
     let leaders = zab.leaders_history();
     let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
@@ -50,10 +50,10 @@ pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<L
 pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> bool {
     let log_end = cx.core.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
-    // Data without an id can belong to the leader's history if all of it was created after that history began.
+    // Data without a history id may belong to the leader's history, if all of it was created after that history began.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // An Apache leader can leave members with different history ids. Their trees then still share most znodes.
+    // Different ids alone are no reason: after an Apache leader, members can have different ids but share most znodes.
     was_standalone
         || loss.survivors == 0
             && !may_be_leaders
@@ -63,7 +63,7 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
 /// The local data that would be lost by following a leader with a different history and an earlier epoch. The handshake
 /// with such a leader fails before it can send a snapshot, so the data is compared with an empty tree.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // Do not refuse while a restore from a snapshot file is pending: the member must keep voting and retry soon.
+    // After an operator has restored a snapshot file, do not refuse: the member must keep voting and retry soon.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

@@ -32,8 +32,9 @@ use crate::zab::{self, Learner, LearnerAction};
 /// and notices a closed connection.
 pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// Pause between reads while synchronization waits for the disk and the leader expects no response. Received data stays
-/// in memory, and the operation may take minutes.
+/// Pause between reads from the leader while synchronization waits for a disk operation, and the leader expects no
+/// response. Reading is slowed because the received data stays in memory until the operation completes, which may take
+/// minutes.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
 /// Pause between reads once the data that waits for a disk operation fills half of the memory allowed for it. The pause
@@ -97,7 +98,7 @@ impl Following {
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
             panic!("a learner starts serving once");
         };
-        // Compare digests again. The leader's fuzzy snapshot ended before the ACK of NEWLEADER, so before UPTODATE.
+        // Resume digest checks. By UPTODATE, every transaction that the leader's fuzzy snapshot overlaps has arrived.
         cx.core.pipeline_mut().end_fuzzy();
         cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfiguring::write_config_znode(cx);
@@ -136,11 +137,11 @@ impl Following {
     /// Reconnects to the same leader, without an election, to request a snapshot because its records do not match the
     /// local history.
     ///
-    /// The election is skipped because it might never end. A follower requests a snapshot by hiding its history, and
-    /// then does not count towards the quorum that establishes an epoch. The current leader already has that quorum,
-    /// but a newly elected leader might need this server for it. Seed 452268 of the simulator showed this with only two
-    /// members left. When this server hid its history, the new leader had no quorum. When it did not, synchronization
-    /// failed again, and the two failures alternated.
+    /// An election is avoided because it could start an endless cycle. A follower requests a snapshot by hiding its
+    /// history from the leader, and then does not count towards the quorum that establishes an epoch. The current
+    /// leader already has that quorum, but a newly elected leader might need this server for it. Seed 452268 of the
+    /// simulator showed the cycle with only two members left. If this server hid its history, the new leader got no
+    /// quorum. If it showed its history, synchronization failed again. The two failures kept alternating.
     pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
         cx.handover.request_snapshot_from(self.zab.leader());
         StepDown::because(format!("{why}: requesting a snapshot"))
@@ -392,7 +393,8 @@ impl Following {
         }
     }
 
-    /// Records the arrival of a proposal. Observers receive only committed transactions, which do not count.
+    /// Records the latency of a proposal that has just arrived. Does nothing on an observer, which receives only
+    /// committed transactions.
     fn measure_proposed(&mut self, core: &mut Core, zxid: Zxid, record: &[u8]) {
         if self.standing() != Standing::Following {
             return;
@@ -470,7 +472,7 @@ impl Following {
             self.forwarding.send_own_sync(&mut self.zab, session);
         }
         let Some(before) = before else { return Ok(()) };
-        // A server that the configuration does not list is not an observer: it follows without a vote.
+        // A server that is missing from the configuration keeps following as a non-voting follower, not as an observer.
         let observes = membership.members.get(&cx.options.my_id).is_some_and(|member| !member.is_participant());
         let is_same_leader = match designated {
             Some(designated) => designated == leader,

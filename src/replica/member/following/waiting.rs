@@ -27,13 +27,13 @@ pub(super) struct Waiting {
     xid: Xid,
     /// [`OpCode::CREATE_SESSION`] stands for the handshake.
     op: OpCode,
-    /// Whether reads of the session wait for the state before this write.
+    /// Whether the client has reads queued before this write, which must not see its effect.
     after_read: bool,
     /// When the request was forwarded to the leader, if it was.
     sent: Option<Instant>,
     /// The error to return, if this server knows a more precise one than the leader.
     refused: Option<ErrorCode>,
-    /// For a multi: see [`create2s`](crate::wire::multi::create2s).
+    /// For a multi: the indexes of its `create2` operations; see [`create2s`](crate::wire::multi::create2s).
     create2s: Vec<u32>,
     /// The response, if it is ready and only waits for earlier requests.
     answer: Option<Answer>,
@@ -77,7 +77,7 @@ impl Waiting {
         self.connection
     }
 
-    /// Ends the open segment if a read of the client waits for the state before this write.
+    /// Ends the open segment if the client has queued reads that must see the state just before this write.
     pub(super) fn begin_write(&self, core: &mut Core) {
         core.begin_write(self.connection, self.after_read);
     }
@@ -232,8 +232,8 @@ impl WaitingLines {
         self.lines.remove(&session);
     }
 
-    /// Forgets a session that will get no more responses. Its `sync` requests stay queued, because the leader's SYNC
-    /// packets are matched to requests by order.
+    /// Forgets a session that will get no more responses. Its `sync` requests stay queued, because each SYNC packet
+    /// from the leader is matched to the oldest queued `sync`.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
         self.newest.remove(&session);

@@ -13,8 +13,8 @@ use crate::ids::Zxid;
 use crate::replica::core::{Core, clients};
 use crate::zab::{KeyPlan, Leader};
 
-/// The change to the session key that the members now require. Call it when a member connects, and periodically because
-/// the configuration may change.
+/// Decides whether the key for session passwords must be activated or withdrawn, given which members support it. Call
+/// it when a member connects, and also periodically, because the configuration may change.
 pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
     let pipeline = core.pipeline();
     if pipeline.is_leading() && pipeline.has_to_withdraw_key() {

@@ -22,8 +22,8 @@ impl LearnerRequest {
         Self { request, identities, owner: Owner::learner(link.0) }
     }
 
-    /// Records that the session now belongs to `owner`. If the request came from a different owner, it fails when it is
-    /// processed, even if the session has moved back by then.
+    /// Records that the session now belongs to `owner`. If this request came from a different owner, the request will
+    /// fail with "session moved", even if the session has moved back before the request is processed.
     pub(super) fn note_session_owner(&mut self, owner: Owner) {
         if self.owner != owner && self.owner != Owner::BARRED {
             self.owner = Owner::MOVED;

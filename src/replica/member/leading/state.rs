@@ -67,8 +67,8 @@ enum Phase {
 
 /// The beginning and the end of the role.
 impl Leading {
-    /// Starts leading after an election. The new leader's history may be in doubt, in which case it voted only after
-    /// all other voters had answered.
+    /// Starts leading after an election. This server may have won although its history is in doubt (it may have lost
+    /// acknowledged writes). In that case it voted only after it had heard from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
         // A leader whose history is in doubt may lack acknowledged writes, so it must not overrule a longer history.
         options.is_counted = !doubt::is_in_doubt(cx);
@@ -233,7 +233,7 @@ impl Leading {
     }
 
     pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
-        // Pause session expiry while there is no lease: shards answer no client then, so none can keep its session.
+        // Pause session expiry while there is no lease. The shards then answer no pings, so no client could stay alive.
         let now = cx.now();
         match cx.lease.track_gap(now, cx.options) {
             Gap::None => {}
@@ -349,7 +349,7 @@ impl Leading {
     }
 
     fn send(&mut self, cx: &mut Context<'_>, link: LinkId, packet: &QuorumPacket) {
-        // Synchronizations are counted by their first and last packets.
+        // For metrics: a synchronization starts with DIFF, TRUNC or SNAP, and ends with UPTODATE.
         match packet.kind {
             PacketType::DIFF | PacketType::TRUNC => self.count_sync(cx, link, SyncKind::Diff),
             PacketType::SNAP => self.count_sync(cx, link, SyncKind::Snapshot),
@@ -397,7 +397,8 @@ impl Leading {
         if self.zab.take_key_news() { self.update_key(cx.core) } else { Ok(()) }
     }
 
-    /// Performs one packet's actions before the next packet, so that each request sees the state at its arrival.
+    /// Performs the actions caused by one packet before the next packet is read. Each forwarded request thus sees the
+    /// state as it was when the request arrived.
     fn drive_between_packets(&mut self, cx: &mut Context<'_>) -> Step {
         while let Some(action) = self.zab.poll_between() {
             self.perform(cx, action)?;
@@ -500,7 +501,7 @@ impl Leading {
         let sessions = cx.core.pipeline_mut().sessions_mut();
         for (session, timeout_ms) in touched {
             if is_stranger && sessions.owner(session).is_none() {
-                // Skip the session, or a server outside the configuration could keep a dead client's locks alive.
+                // Ignore the report, or a server outside the configuration could keep a dead client's locks alive.
                 continue;
             }
             if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
@@ -660,9 +661,9 @@ impl Leading {
 
     /// Call this after each request. A reconfiguration ends its batch, because later records need a different quorum.
     ///
-    /// The proposal is sent while this server is still saving the configuration. That has a cost if the save fails and
-    /// the new configuration has no quorum without this server. The members that acknowledged the proposal then cannot
-    /// elect a leader until the save succeeds.
+    /// The proposal is sent without waiting for this server to save the configuration. This is a risk if the save fails
+    /// and the new configuration has no quorum without this server. The members that acknowledged the proposal then
+    /// cannot elect a leader until this server's save succeeds.
     fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
         let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };
         if let Some(zxid) = cx.core.open().last() {
@@ -709,8 +710,8 @@ impl Leading {
     }
 
     /// Answers the client that asked for a reconfiguration, once this server and a quorum of the new configuration have
-    /// saved it. A planned step down waits only for this server's save: by then the learners have left, or the wait for
-    /// them has timed out.
+    /// saved that configuration. If the leader is about to step down, it waits only for its own save. By then its
+    /// learners have left, or the wait for them has timed out.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

@@ -39,8 +39,9 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{Leader, Strangers};
 
-/// The server id that a connection claims in its first packet, if that id is already connected from another address. A
-/// member that has really moved causes no such conflict: its old connection is closed, or has been silent for a tick.
+/// The server id that a new connection claims in its first packet, if a server with that id is already connected from
+/// another address. A member that has changed its address is not affected, because its old connection is closed or has
+/// been silent for a tick, and so no longer counts as connected.
 pub(super) fn contested(
     zab: &Leader,
     links: &Links,
@@ -110,7 +111,7 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     let (session, owner, sessions) = (request.session, request.owner, cx.core.pipeline().sessions());
     let may_act = match request.op {
         OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
-        // Allow `sync`: it uses no session. Dropping one would block later ones, as answers are matched by order.
+        // Allow `sync`: it uses no session. Answers are matched by order, so a dropped `sync` would block later ones.
         OpCode::SYNC => return true,
         OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
         _ => request.identities.iter().all(|id| id.scheme == "ip"),
@@ -137,7 +138,8 @@ pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, ses
     }
 }
 
-/// Whether the session id has the prefix of `server`, and no member uses the same prefix.
+/// Whether the session id shows that `server` created the session. The top byte of the id must match `server`, and must
+/// not match any configured member.
 fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool {
     let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
     let mut members = [Some(cx.configurations.active()), cx.configurations.last_seen()]

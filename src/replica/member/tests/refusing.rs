@@ -162,7 +162,8 @@ fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     }
 }
 
-/// The followers must not mistake the leader's records for a continuation of their own history.
+/// The leader has no history id, and its followers share the id of a younger history. The leader must not adopt their
+/// id, or they would mistake its records for a continuation of their own history.
 #[test]
 fn a_leader_without_a_history_id_does_not_take_that_of_a_younger_history() {
     let younger = HistoryId::beginning_at(1 << 41, 1);

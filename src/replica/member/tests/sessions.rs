@@ -175,7 +175,7 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session had 3 s left when the lease expired. Its extension is rounded down to ticks, losing under 2 s.
+    // The session had 3 s left at the lease's expiry. The extension is rounded down to ticks, so over 1 s remains.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to come back");
     world.run(6_000);

@@ -157,8 +157,9 @@ fn a_sync_of_a_moved_session_does_not_block_later_ones() {
     assert!(matches!(role, Role::Following(following) if !following.owes_answers(other)));
 }
 
-/// A client that resumes its session on a joining server must get a response, or it would wait until it times out. The
-/// next client with this session would get no response either.
+/// A client tries to resume its session on a server that is not a member yet. The server must close the connection, and
+/// the session must survive. Without any response, the client would wait until it times out, and later attempts to
+/// resume the session there would hang too.
 #[test]
 fn a_client_that_comes_to_a_joining_server_is_sent_on_and_keeps_its_session() {
     let mut world = world(true, false);

@@ -22,7 +22,8 @@ pub enum Damage {
     CutAt(Zxid),
 }
 
-/// Whether `zxid` can be the next transaction after `last`. A new epoch begins with 1, and every transaction is logged.
+/// Whether `zxid` can be the next transaction after `last`. Every transaction is logged, so the zxid counter either
+/// grows by one or restarts at 1 in a new epoch.
 pub fn follows(last: Zxid, zxid: Zxid) -> bool {
     zxid.0 == last.0 + 1 || zxid.epoch() > last.epoch() && zxid.counter() == 1
 }
@@ -143,7 +144,7 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // Replay needs the damaged record. Do not read on: a later match may be client data inside it.
+                        // The damaged record is needed, so stop. The next "valid" record may be client data inside it.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });
@@ -205,7 +206,7 @@ impl Replay {
         if !follows {
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
             if self.damage == Damage::StopBefore {
-                // Stop before the gap, so that the leader fills it. It sends only what follows the member's last zxid.
+                // Stop before the gap: the leader sends only transactions after the member's last zxid.
                 self.is_cut = true;
                 self.dropped += 1;
                 return Ok(zxid);

@@ -69,7 +69,8 @@ fn exported(disk: &mut SimDisk) -> (Exported, BTreeMap<String, Vec<u8>>) {
     (exported, files)
 }
 
-/// An export without the log's first record, which the snapshot contains.
+/// The files of an export, changed so that the log begins after the snapshot. The log's first record, which has the
+/// snapshot's own zxid, is removed.
 fn apache_files() -> BTreeMap<String, Vec<u8>> {
     let (_, mut files) = exported(&mut ours());
     let mut log = files.remove("log.5").expect("it is there");
@@ -164,7 +165,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // The digest part is optional, so a cut in it is valid. But 21 bytes of it look like a bad last-zxid trailer.
+        // The optional digest trailer may be cut short, except to 21 bytes: that is the length of a last-zxid trailer.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

@@ -44,7 +44,8 @@ fn mixed(log: &Files, snapshots: &Files) -> SimDisk {
     SimDisk::with_files(log.chain(snapshots).map(|(name, bytes)| (name.clone(), bytes.clone())))
 }
 
-/// Starts, writes, and starts again.
+/// Starts three times on `disk`, and creates a znode each time. Every start must recover `expected` and the added
+/// znodes. Only the first start may find that the log ends before the snapshot.
 fn go_on(disk: &mut SimDisk, expected: &[String]) {
     for start in 0..3 {
         let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("it starts");
@@ -145,7 +146,7 @@ fn a_segment_that_was_cut_off_counts_as_far_as_it_goes() {
             disk
         };
         go_on(&mut cut(200), &states[&200].1);
-        // Without a newer snapshot, missing records are data loss.
+        // The snapshot at 150 does not cover the records that were cut off, so recovery must report data loss.
         let error = recover(&mut cut(150), &Options::default(), &mut |_| {}).err().expect("a loss");
         assert!(matches!(&error, StorageError::Damaged { file, .. } if *file == last), "{error}");
     }

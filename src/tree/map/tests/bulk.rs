@@ -42,7 +42,7 @@ fn build<const HASH: u8>(
         for path in piece {
             let (value, of_item) = &model[path];
             some_items.push(item::<HASH>(count, path, *value));
-            // Split each item's names into two adjacent ranges.
+            // Give each item's names as two index ranges, to test that `take_map` combines several ranges.
             let from = before + some_names.len();
             of_item.iter().for_each(|&some| some_names.push(name::<HASH>(count, some)));
             let (middle, end) = (from + of_item.len() / 2, before + some_names.len());

@@ -121,8 +121,9 @@ fn a_voter_that_observes_does_not_count() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingEpochs);
 }
 
-/// The data was wiped but the configuration files were kept. A configuration's version is a zxid. So in an epoch below
-/// that of the active configuration, every reconfiguration would get an older version and be ignored.
+/// The data was wiped but the configuration files were kept. The leader must still choose an epoch above the one in the
+/// configuration's version, which is a zxid. In a lower epoch, every reconfiguration would get an older version and be
+/// ignored.
 #[test]
 fn the_epoch_is_beyond_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
@@ -267,7 +268,8 @@ fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_ping_behind_it() {
     assert_eq!(pong(&mut leader, B), [], "told once");
 }
 
-/// Seed 1482 of the simulator: the leader counted itself while its own files did not have the configuration yet.
+/// Seed 1482 of the simulator: the leader counted itself among the servers that had saved a new configuration, although
+/// it was still writing its own configuration files.
 #[test]
 fn a_learner_that_asks_whether_a_reconfiguration_is_saved_waits_for_the_leaders_own_files() {
     let mut leader = leading();
@@ -377,8 +379,8 @@ fn who_is_synced_follows_with_a_vote_and_is_alive() {
     assert!(leader.synced().any(|server| server == ServerId(9)));
     leader.link_closed(A);
     assert!(!leader.synced().any(|server| server == ServerId(2)));
-    // Server 2 returns with an empty disk. Until its history is proven, it cannot count towards the quorum of a later
-    // epoch.
+    // Server 2 returns with an empty disk, so it may have lost acknowledged writes. It does not count until it has
+    // acknowledged UPTODATE, which confirms that its history is complete.
     leader.link_opened(NOW, A);
     for packet in [follower_info(2, 4), ack_epoch(-1, zxid(4, 7)), ack(START)] {
         feed(&mut leader, A, packet);

@@ -68,8 +68,8 @@ fn what_new_leader_brought_holds_with_uptodate_and_what_came_later_behind_it() {
     );
 }
 
-/// Apache's leader also sends a configuration proposed in its own term with NEWLEADER (simulator seed 1319, with such a
-/// leader).
+/// An Apache leader's NEWLEADER can carry a configuration that was proposed in its own term and is not committed yet.
+/// Simulator seed 1319 found this case with a leader that behaved the same way.
 #[test]
 fn what_new_leader_brought_and_is_only_proposed_does_not_hold_with_uptodate() {
     let (record, text) = reconfiguration(zxid(5, 2));

@@ -1,4 +1,5 @@
-//! The load of `put_load` in `tests/py clients.security`, by a client written in Rust: `load HOST:PORT CA CERTIFICATE`
+//! Generates the same load as `put_load` in `tests/py clients.security`, but with a Rust client library. Usage: `load
+//! HOST:PORT CA CERTIFICATE`
 use std::env;
 use std::fs;
 use std::time::Duration;
@@ -43,7 +44,7 @@ async fn put_load(client: &Client) -> Result<usize, Error> {
     Ok(answers)
 }
 
-/// Without this, the client would reconnect and continue.
+/// Panics when the connection is lost. Otherwise the client would silently reconnect, and the test would miss the loss.
 async fn fail_if_disconnected(mut watcher: StateWatcher) -> Result<usize, Error> {
     panic!("the connection was lost: {:?}", watcher.changed().await);
 }

@@ -31,7 +31,8 @@ impl History {
         history
     }
 
-    /// Saves the tree. The snapshot is fuzzy if `name` is before the last transaction.
+    /// Writes the current tree as the file `snapshot.<name>`. If the zxid `name` is before the last transaction, the
+    /// snapshot is fuzzy: it contains later changes.
     fn snapshot(&mut self, name: Zxid) -> &mut Self {
         let file = self.files.entry(format!("snapshot.{:x}", name.0)).or_default();
         write_snapshot(file, self.tree.create_version(), Vec::new()).expect("written");
@@ -74,7 +75,8 @@ impl History {
         read_files(&self.files, damage).expect("accepted").expect("data")
     }
 
-    /// A member's last zxid, and whether it keeps its vote.
+    /// Reads the files as an ensemble member would. Returns the last zxid, and whether the member may still vote
+    /// because no transaction seems to be missing.
     fn as_member(&self) -> (Zxid, bool) {
         let found = self.found(Damage::StopBefore);
         (found.tree.view().zxid(), found.doubts.is_empty() && found.dropped == 0)
