@@ -51,7 +51,7 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
 
 /// Rejects unknown targets. The filter treats any unknown word as a target, so a typo would turn off all logging.
 fn check_targets(filter: &str) -> Result<(), String> {
-    const TARGETS: [&str; 5] = ["server", "ensemble", "storage", "import", "client"];
+    const TARGETS: [&str; 6] = ["server", "ensemble", "storage", "import", "client", "http"];
     let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();
     match filter.split(',').filter_map(|part| part.split('=').next()).find(|name| !is_known(name)) {
         Some(name) => Err(format!(
@@ -191,4 +191,21 @@ impl Write for Line {
 pub(super) fn say(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `tests/layers.rs` checks that the guide lists every target in use.
+    #[test]
+    fn every_target_of_the_guide_is_accepted() {
+        let (_, table) = include_str!("../guide/monitoring.md").split_once("| Target | Subject |").expect("the table");
+        let targets: Vec<_> = table.lines().skip(2).map_while(|row| row.split('`').nth(1)).collect();
+        assert!(targets.contains(&"server"), "{targets:?}");
+        for target in targets {
+            assert_eq!(check_targets(&format!("warn,{target}=debug")), Ok(()));
+        }
+        assert!(check_targets("warn,storag=debug").is_err());
+    }
 }

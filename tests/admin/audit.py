@@ -25,7 +25,7 @@ from tests.lib.client import OK, Client
 from tests.lib.ensemble import APACHE_CLASS_PATH, Ensemble
 from tests.lib.frames import (ALL, OPEN, READ, WRITE, Op, Socket, auth_body, connect_request, create_body,
                               create_ttl_body, frame, multi_body, path_version, set_acl_body, set_data_body)
-from tests.lib.servers import JVM_FLAGS, Server, four_letters
+from tests.lib.servers import BANNER, JVM_FLAGS, Server, four_letters
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
 SESSION_END = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
