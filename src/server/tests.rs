@@ -27,6 +27,7 @@ use crate::wire::jute::{Put, Reader, put_frame};
 use crate::wire::multi::{MultiOp, encode_multi};
 use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, PathWatchRequest, SetDataRequest};
+use crate::wire::stat::Stat;
 
 /// How long anything may take before the test fails.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -223,13 +224,15 @@ fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
     assert_eq!(header(&receive(&eager)).xid, Xid(2));
     expect_end(&eager);
 
-    // The server still serves new clients afterwards.
+    // Only the write before `closeSession` was executed.
     let third = connect(&server);
     let mut out = Vec::new();
     put_get(&mut out, 1);
     (&third).write_all(&out).expect("sent");
     let answer = receive(&third);
-    assert_eq!(header(&answer).err, ErrorCode::OK);
+    let mut body = Reader::new(&answer[ReplyHeader::LEN..]);
+    body.buffer().expect("data");
+    assert_eq!(Stat::decode(&mut body).expect("a stat").version, 1);
     server.stop();
 }
 

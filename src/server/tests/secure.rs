@@ -80,7 +80,7 @@ fn a_connection_with_a_worn_key_ends_when_all_is_answered() {
     let answer = next(&mut next_one).expect("an answer");
     let mut body = Reader::new(&answer[ReplyHeader::LEN..]);
     body.buffer().expect("data");
-    let stat = crate::wire::stat::Stat::decode(&mut body).expect("a stat");
+    let stat = Stat::decode(&mut body).expect("a stat");
     assert_eq!(stat.version, answered, "each write that was executed was answered");
 
     let mut new = tls::secured(dial(&server), Protocol::Tls13);
