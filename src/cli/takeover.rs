@@ -243,7 +243,7 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     }
     takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
     note_use(config);
-    tracing::info!(target: "import", "imported {APACHE_FOLDER}, which is unchanged: {text}");
+    tracing::info!(target: "import", "imported {APACHE_FOLDER} without modifying its files: {text}");
     Ok(())
 }
 

@@ -69,7 +69,7 @@ impl MemberLines {
                 place: Some(Location::File(file.clone())),
                 text: format!(
                     "a reconfiguration saved the members in this file, which is used because it is newer than zoo.cfg; to use the \
-                     members in zoo.cfg instead, add the line version={newer:x} to them"
+                     members in zoo.cfg instead, add the line version={newer:x} after its server.N lines"
                 ),
             });
             read.committed = of_dynamic_file(&file, Some(newer))?;

@@ -309,7 +309,7 @@ fn work(
     if let Err(error) = barrier::spare_others() {
         tracing::debug!(
             target: "server",
-            %error, "cannot install a seccomp filter, so each sleep of {} interrupts the other cores", settings.name
+            executor = %settings.name, %error, "cannot install the seccomp filter that disables membarrier, latency may be higher"
         );
     }
     let executor = match build(settings) {

@@ -110,7 +110,7 @@ impl Doorman {
                     Ok(()) => *wanted = None,
                     Err(error) if is_reported => tracing::debug!(
                         target: "client",
-                        %place, error, "the new port is still not open"
+                        %place, error, "still cannot open the new client port, retrying"
                     ),
                     Err(error) => {
                         tracing::error!(
@@ -131,7 +131,7 @@ impl Doorman {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
                 target: "client",
-                %place, "not opening a client port of the ensemble's configuration, because this server's zoo.cfg does not enable it"
+                %place, "ignoring a client port from the ensemble's configuration: it is not enabled in this server's zoo.cfg"
             );
             return Ok(());
         };

@@ -48,7 +48,7 @@ SHORT_MS, LONG_MS = 500, 3_600_000
 # leader logs no sync mode. Between two of our servers, the learner's log is used.
 MODES = {"Getting a diff from the leader": "DIFF", "Getting a snapshot from leader": "SNAP",
          "Truncating log to get in sync": "TRUNC", "Sending DIFF zxid": "DIFF", "Sending snapshot last zxid": "SNAP",
-         "truncated the log at the leader's request": "TRUNC", 'synchronised_by="SNAP"': "SNAP", 'synchronised_by="DIFF"': "DIFF"}
+         "truncated the log at the leader's request": "TRUNC", 'synchronized_by="SNAP"': "SNAP", 'synchronized_by="DIFF"': "DIFF"}
 
 SYNC = {"start": (2, 3), "config": {"commitLogCount": COMMIT_LOG}, "load": {"pace": 0.02, "leave": 0.0, "session_ms": 60_000}}
 

@@ -734,8 +734,8 @@ impl World {
                     self.forge_acks(server, &zxids);
                 }
                 if self.sabotages(Sabotage::EpochBeforeHistory) {
-                    let is_synchronising = self.servers[server].standing() == Some(Standing::Looking);
-                    if is_synchronising || self.process(server).is_some_and(|process| !process.withheld.is_empty()) {
+                    let is_synchronizing = self.servers[server].standing() == Some(Standing::Looking);
+                    if is_synchronizing || self.process(server).is_some_and(|process| !process.withheld.is_empty()) {
                         return self.withhold(server, batch);
                     }
                 }

@@ -95,7 +95,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             Ok(sibling) => return symlink(sibling, folder),
             Err(error) => tracing::warn!(
                 target: "import",
-                link = %place.display(), %error, "cannot export next to the symlink's target, replacing the symlink with a folder"
+                link = %place.display(), %error, "cannot create the export folder beside the symlink's target; a real folder will replace the symlink"
             ),
         }
     }

@@ -80,7 +80,7 @@ impl Disk {
         if to < core.log_end() {
             tracing::warn!(
                 target: "ensemble",
-                from = %core.log_end(), %to, "truncating the log: the leader does not have its last records"
+                from = %core.log_end(), %to, "truncating the log: its last records are not in the leader's history"
             );
         }
         self.pending.push_back((Work::Truncate { to }, self.role_number));

@@ -74,14 +74,14 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
     if source == DataSource::Disk && newest.has_moved(cx.options.my_id, &recovered) {
         tracing::warn!(
             target: "ensemble",
-            %members, "ignoring the configuration in the data, because its addresses differ from those in zoo.cfg"
+            %members, "ignoring the configuration in /zookeeper/config, because its addresses differ from those in zoo.cfg"
         );
         return None;
     }
     if !cx.is_reconfig_enabled() {
         tracing::warn!(
             target: "ensemble",
-            %members, "ignoring the newer configuration in the data, because reconfigEnabled is false"
+            %members, "ignoring the newer configuration in /zookeeper/config, because reconfigEnabled is false"
         );
         return None;
     }
@@ -89,8 +89,8 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         tracing::warn!(
             target: "ensemble",
             %members,
-            "the data has a newer configuration than zoo.cfg and its dynamic files. A leader therefore needs a \
-             quorum in both configurations. If zoo.cfg is right, add the line version={version:x} to its members"
+            "/zookeeper/config has a newer configuration than zoo.cfg and its dynamic files. A leader therefore needs a \
+             quorum in both configurations. If zoo.cfg is right, add the line version={version:x} after its server.N lines"
         );
     }
     Some(Arc::new(recovered))

@@ -103,7 +103,7 @@ impl Links {
                 Ok(listener) => break listener,
                 Err(error) if is_told => tracing::debug!(
                     target: "ensemble",
-                    %error, "the quorum port is still not open"
+                    %error, "still cannot open the quorum port, retrying"
                 ),
                 Err(error) => {
                     tracing::error!(

@@ -214,7 +214,7 @@ impl Votes {
                 }
                 Err(error) if is_told => tracing::debug!(
                     target: "ensemble",
-                    %error, "the new election port is still not open"
+                    %error, "still cannot open the new election port, retrying"
                 ),
                 Err(error) => {
                     tracing::error!(target: "ensemble", %error, "cannot open the new election port, retrying");

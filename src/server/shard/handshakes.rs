@@ -137,7 +137,7 @@ impl Handshakes {
         let stream = longest.remove();
         tracing::warn!(
             target: "client",
-            peer = %stream.peer(), "TLS handshake too slow while the handshake limit is reached, closing connection"
+            peer = %stream.peer(), "TLS handshake limit reached, closing a connection whose handshake is too slow"
         );
         stream.shutdown();
         true

@@ -383,7 +383,7 @@ impl State {
                         if is_first {
                             tracing::warn!(
                                 target: "client",
-                                peer = %connection.peer, "too many credentials on one connection, ignoring the others"
+                                peer = %connection.peer, "too many credentials on one connection, rejecting further ones"
                             );
                         }
                         ErrorCode::AUTH_FAILED

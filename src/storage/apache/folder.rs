@@ -294,7 +294,7 @@ impl Folder<'_> {
         if let Some((zxid, damage)) = start.passed_over {
             // A gap in the log after the older snapshot is fatal, except on a member: its leader will fill the gap.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
-                tracing::error!(target: "import", gap, "an older snapshot cannot replace the damaged one");
+                tracing::error!(target: "import", gap, "cannot import: the newest snapshot is damaged, and the log after the older one has a gap");
                 return Err(damage.into());
             }
             // The log may not rebuild the damaged snapshot: a snapshot from a leader can hold unlogged changes.

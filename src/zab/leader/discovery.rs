@@ -172,7 +172,7 @@ impl Leader {
         link.peer_last = packet.zxid;
         let (server, observer) = (link.server, link.observer);
         if self.phase > LeaderPhase::CollectingAcks {
-            self.synchronise(now, id, history);
+            self.synchronize(now, id, history);
             return Ok(());
         }
         link.stage = Handshake::AwaitEpochQuorum;
@@ -185,7 +185,7 @@ impl Leader {
         }
         if self.try_finish_election(now) {
             for id in self.links_in(Handshake::AwaitEpochQuorum) {
-                self.synchronise(now, id, history);
+                self.synchronize(now, id, history);
             }
         } else if let Some(theirs) = ahead {
             return Err(format!("server {} is ahead of the leader: {theirs:?}, leader: {:?}", server.0, self.summary));
@@ -282,7 +282,7 @@ impl Leader {
 
     pub(super) fn try_establish(&mut self, now: Instant) {
         // The leader must have saved the epoch itself, which counts as its own ACK. A quorum of others is not enough.
-        if self.phase != LeaderPhase::Synchronising || !self.has_quorum(&self.new_leader_acks) {
+        if self.phase != LeaderPhase::Synchronizing || !self.has_quorum(&self.new_leader_acks) {
             return;
         }
         self.phase = LeaderPhase::Established;

@@ -193,7 +193,7 @@ pub enum LeaderPhase {
     /// currentEpoch is being saved, and learners are synchronizing.
     SavingCurrent,
     /// Waits for a quorum that holds the leader's history.
-    Synchronising,
+    Synchronizing,
     /// Proposals are possible.
     Established,
     /// The leader has stepped down.
@@ -372,12 +372,12 @@ impl Leader {
     pub fn sync_progress(&mut self, now: Instant, link: LinkId) {
         let deadline = now + self.options.init_timeout();
         let alive = self.tick + u64::from(self.options.init_limit);
-        let is_synchronising =
+        let is_synchronizing =
             |link: &&mut Link| (Handshake::CatchingUp..=Handshake::AwaitNewLeaderAck).contains(&link.stage);
-        let Some(link) = self.links.get_mut(&link).filter(is_synchronising) else { return };
+        let Some(link) = self.links.get_mut(&link).filter(is_synchronizing) else { return };
         link.deadline = deadline;
         link.alive_until_tick = link.alive_until_tick.max(alive);
-        if matches!(self.phase, LeaderPhase::SavingCurrent | LeaderPhase::Synchronising)
+        if matches!(self.phase, LeaderPhase::SavingCurrent | LeaderPhase::Synchronizing)
             && self.options.is_participant(link.server)
         {
             self.phase_deadline = deadline;
@@ -471,7 +471,7 @@ impl Leader {
         match self.phase {
             LeaderPhase::SavingAccepted if accepted >= self.epoch => self.accepted_is_saved(now),
             LeaderPhase::SavingCurrent if current >= self.epoch => {
-                self.phase = LeaderPhase::Synchronising;
+                self.phase = LeaderPhase::Synchronizing;
                 self.new_leader_acks.insert(self.options.my_id);
                 self.try_establish(now);
             }

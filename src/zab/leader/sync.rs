@@ -78,7 +78,7 @@ impl Leader {
     ///   reconfiguration must follow it. NEWLEADER cannot carry the proposed configuration, because the learner would
     ///   activate it at UPTODATE (seed 1319 of the simulator). The proposal cannot come first either, because the
     ///   learner keeps whichever configuration arrives last as its last seen configuration.
-    pub(super) fn synchronise(&mut self, now: Instant, id: LinkId, history: &History) {
+    pub(super) fn synchronize(&mut self, now: Instant, id: LinkId, history: &History) {
         self.assert_is_committed(history);
         let last_processed = history.last_processed();
         let deadline = now + self.options.init_timeout();

@@ -107,7 +107,7 @@ fn said() -> Leader {
 }
 
 /// A leader that has sent its history and NEWLEADER to server 2, which was already up to date.
-fn synchronising() -> Leader {
+fn synchronizing() -> Leader {
     let mut leader = said();
     let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
     assert_eq!(caused[0], LeaderAction::SaveEpochs { accepted: None, current: Some(EPOCH) });
@@ -116,7 +116,7 @@ fn synchronising() -> Leader {
 }
 
 fn established() -> Leader {
-    let mut leader = synchronising();
+    let mut leader = synchronizing();
     leader.epochs_saved(NOW, EPOCH, EPOCH);
     let up_to_date = sent(A, packet(PacketType::UPTODATE, Zxid(-1)));
     let ping = sent(A, packet(PacketType::PING, START));
@@ -307,7 +307,7 @@ fn a_leader_without_a_name_for_its_history_takes_that_of_a_member() {
 
 #[test]
 fn after_the_epochs_quorum_even_a_longer_tail_may_join_and_is_cut() {
-    let mut leader = synchronising();
+    let mut leader = synchronizing();
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 4));
     let caused = feed(&mut leader, B, ack_epoch(4, zxid(4, 9)));
@@ -318,7 +318,7 @@ fn after_the_epochs_quorum_even_a_longer_tail_may_join_and_is_cut() {
 /// epoch.
 #[test]
 fn zk4643_zk335_zk1081_the_leaders_own_vote_waits_for_its_current_epoch() {
-    let mut leader = synchronising();
+    let mut leader = synchronizing();
     assert_eq!(feed(&mut leader, A, ack(START)), [], "a quorum of followers is not enough");
     assert_eq!(leader.phase(), LeaderPhase::SavingCurrent);
     leader.epochs_saved(NOW, EPOCH, EPOCH);
@@ -341,9 +341,9 @@ fn zk4685_an_ack_that_overtakes_new_leaders_is_not_taken_for_it() {
     assert_eq!(kinds(&caused, B), [PacketType::UPTODATE, PacketType::COMMIT]);
     assert_eq!(caused.last(), Some(&LeaderAction::Commit { through: first }), "now it counts");
 
-    let mut leader = synchronising();
+    let mut leader = synchronizing();
     assert!(is_closed(&feed(&mut leader, A, ack(zxid(4, 0))), A, "instead of NEWLEADER's"));
-    let mut leader = synchronising();
+    let mut leader = synchronizing();
     assert!(is_closed(&feed(&mut leader, A, packet(PacketType::REQUEST, START)), A, "instead of the ACK of NEWLEADER"));
 }
 
@@ -510,7 +510,7 @@ fn zk3109_waiting_for_an_epoch_is_bounded() {
 #[test]
 fn every_wait_for_a_quorum_is_bounded() {
     let late = NOW + Duration::from_secs(20);
-    for (mut leader, words) in [(said(), "to accept the epoch"), (synchronising(), "to synchronize")] {
+    for (mut leader, words) in [(said(), "to accept the epoch"), (synchronizing(), "to synchronize")] {
         assert_eq!(leader.timer(), Some(late));
         leader.tick(late);
         assert!(steps_down(&actions(&mut leader), words));
@@ -919,11 +919,11 @@ fn a_learner_that_does_not_read_is_closed_before_its_queue_grows_too_long() {
 
 #[test]
 fn who_left_does_not_establish_the_leader() {
-    let mut leader = synchronising();
+    let mut leader = synchronizing();
     feed(&mut leader, A, ack(START));
     leader.link_closed(A);
     leader.epochs_saved(NOW, EPOCH, EPOCH);
-    assert_eq!((actions(&mut leader), leader.phase()), (vec![], LeaderPhase::Synchronising));
+    assert_eq!((actions(&mut leader), leader.phase()), (vec![], LeaderPhase::Synchronizing));
     join(&mut leader, B, follower_info(2, 5), zxid(4, 7), &history());
     assert_eq!(leader.phase(), LeaderPhase::Established);
 }

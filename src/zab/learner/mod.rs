@@ -151,7 +151,7 @@ pub enum LearnerPhase {
     /// A snapshot is being installed.
     Installing,
     /// Receives records until NEWLEADER.
-    Synchronising,
+    Synchronizing,
     /// The history is being made durable.
     SavingHistory,
     /// currentEpoch is being saved.
@@ -301,7 +301,7 @@ impl Learner {
         let result = match self.phase {
             LearnerPhase::AwaitLeaderInfo => self.leader_info(&packet),
             LearnerPhase::AwaitPlan => self.sync_plan(&packet),
-            LearnerPhase::Synchronising | LearnerPhase::AwaitUpToDate => self.sync_packet(now, packet),
+            LearnerPhase::Synchronizing | LearnerPhase::AwaitUpToDate => self.sync_packet(now, packet),
             LearnerPhase::Following => self.follow_packet(packet),
             _ => Err(Refusal::protocol(format!("unexpected packet {:?}", packet.kind))),
         };

@@ -51,7 +51,7 @@ impl Learner {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
             PacketType::DIFF => {
-                self.phase = LearnerPhase::Synchronising;
+                self.phase = LearnerPhase::Synchronizing;
                 self.adopt(self.last_logged);
                 Ok(())
             }
@@ -87,7 +87,7 @@ impl Learner {
         }
         if last == self.base || (last < self.base && self.base.counter() == 0) {
             self.adopt(self.base);
-            self.unblocked(now, LearnerPhase::Synchronising);
+            self.unblocked(now, LearnerPhase::Synchronizing);
         } else {
             self.give_up(Refusal::gap(format!("after truncation to {}, the log ends at {last}", self.base)));
         }
@@ -107,13 +107,13 @@ impl Learner {
         if self.phase == LearnerPhase::Installing && zxid == self.base {
             (self.appended, self.durable) = (zxid, zxid);
             self.give_sign(zxid);
-            self.unblocked(now, LearnerPhase::Synchronising);
+            self.unblocked(now, LearnerPhase::Synchronizing);
         }
     }
 
     /// Handles a packet after DIFF, TRUNC or SNAP, up to UPTODATE.
     pub(super) fn sync_packet(&mut self, now: Instant, packet: QuorumPacket) -> Result<(), Refusal> {
-        let is_before_new_leader = self.phase == LearnerPhase::Synchronising;
+        let is_before_new_leader = self.phase == LearnerPhase::Synchronizing;
         match packet.kind {
             PacketType::PROPOSAL => self.sync_proposal(packet.zxid, packet.data),
             PacketType::COMMIT => self.sync_commit(packet.zxid),

@@ -292,7 +292,7 @@ fn packets_wait_while_the_disk_works() {
 }
 
 #[test]
-fn zk4925_a_gap_in_a_synchronisation_is_refused_and_asks_for_a_snapshot() {
+fn zk4925_a_gap_in_a_synchronization_is_refused_and_asks_for_a_snapshot() {
     for (packets, why) in [
         (vec![proposal(zxid(4, 9))], "the first after the log"),
         (vec![proposal(zxid(4, 8)), proposal(zxid(4, 10))], "a later one"),

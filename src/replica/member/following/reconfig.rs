@@ -128,7 +128,7 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
         %text,
         "cannot join the reconfigured ensemble because reconfigEnabled is false on this server. Set \
          reconfigEnabled=true on all servers and restart this one. Or, if the members in its zoo.cfg are correct, \
-         add the line version={version:x} to them"
+         add the line version={version:x} after its server.N lines"
     );
     false
 }

@@ -112,7 +112,7 @@ impl Following {
         tracing::info!(
             target: "ensemble",
             epoch = epoch.0, zxid = %cx.core.published().zxid(), leader = self.zab.leader().0,
-            observer = self.zab.is_observer(), synchronised_by = by, "this server follows"
+            observer = self.zab.is_observer(), synchronized_by = by, "synchronized with the leader"
         );
         cx.core.announce(self.standing());
         refusing::save_leaders_history(&self.zab, cx);

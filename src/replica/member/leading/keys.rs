@@ -36,7 +36,7 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "switching to Apache's session passwords, closing client connections so that clients get new ones. \
+                "switching to Apache's session passwords; clients must reconnect to get them, closing their connections. \
                  A server in the ensemble does not support secret passwords or has zoo.sessionPasswords=apache"
             );
             clients::close_users_of_key(core);

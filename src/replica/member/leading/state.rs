@@ -108,7 +108,7 @@ impl Leading {
         cx.note_serving(epoch);
         cx.history.epoch_started(epoch);
         cx.core.meter_mut().begin_term();
-        tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %cx.core.published().zxid(), "this server leads");
+        tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %cx.core.published().zxid(), "quorum established, now the leader");
         cx.core.announce(Standing::Leading);
         self.update_key(cx.core)
     }
