@@ -54,6 +54,8 @@ struct Touched {
     child: Events,
     /// The data events on descendants of the path. Only recursive watches receive them.
     below: Events,
+    /// The index in `touched` of the nearest watched ancestor. Valid only if `below` is not empty.
+    above: Option<usize>,
 }
 
 impl Touched {
@@ -123,12 +125,13 @@ impl Burst {
         let event = self.events.checked_add(1).expect("a full burst fires before it takes another event");
         let logged = self.log.len();
         if let Some(place) = table.paths.find(path) {
-            let touched = self.touch(place.slot);
+            let at = self.touch(place.slot);
+            let touched = &mut self.touched[at];
             touched.data |= if tables == Tables::Child { 0 } else { event };
             touched.child |= if tables == Tables::Data { 0 } else { event };
         }
         if table.recursive_watches > 0 && tables != Tables::Child {
-            table.paths.above(path).for_each(|slot| self.touch(slot).below |= event);
+            self.add_to_ancestors(table, path, event);
         }
         let is_watched = self.log.len() > logged;
         if is_watched {
@@ -137,13 +140,38 @@ impl Burst {
         is_watched
     }
 
-    fn touch(&mut self, slot: PathSlot) -> &mut Touched {
+    /// Notes `event` at the watched ancestors of `path`. The table is searched only up to the first ancestor that an
+    /// earlier event has reached. From there on, following that event's links is much faster.
+    fn add_to_ancestors(&mut self, table: &WatchTable, path: &str, event: Events) {
+        let (mut previous, mut known) = (None::<usize>, None);
+        for slot in table.paths.above(path) {
+            let at = self.touch(slot);
+            if let Some(previous) = previous.replace(at) {
+                self.touched[previous].above = Some(at);
+            }
+            let touched = &mut self.touched[at];
+            let was_reached = touched.below != 0;
+            touched.below |= event;
+            if was_reached {
+                known = touched.above;
+                break;
+            }
+        }
+        while let Some(at) = known {
+            self.log.push(at);
+            self.touched[at].below |= event;
+            known = self.touched[at].above;
+        }
+    }
+
+    /// Logs that the current event concerns the path in `slot`. Returns the path's index in `touched`.
+    fn touch(&mut self, slot: PathSlot) -> usize {
         let at = *self.by_slot.entry(slot).or_insert_with(|| {
-            self.touched.push(Touched { slot, data: 0, child: 0, below: 0 });
+            self.touched.push(Touched { slot, data: 0, child: 0, below: 0, above: None });
             self.touched.len() - 1
         });
         self.log.push(at);
-        &mut self.touched[at]
+        at
     }
 
     /// Returns one watcher's events so far, without visiting other watchers. No later call returns them again.
