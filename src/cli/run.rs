@@ -248,12 +248,12 @@ fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>)
     let Started { mut server, audit, http, banner, mut config, staging } = started;
     let supervisor = Arc::new(Supervisor::new(staging));
     supervisor.supervise(&server);
+    signaled.get_or_init(|| supervisor.clone());
     if let Some(http) = &http {
-        // `attach` makes the server report that it is ready, so `restore` must already work.
+        // `attach` makes the server report that it is ready, so signals and `restore` must already work.
         http.restore_through(supervisor.clone());
         http.attach(server.inspector());
     }
-    signaled.get_or_init(|| supervisor.clone());
     say(&banner);
     loop {
         if let Err(error) = server.wait() {

@@ -316,8 +316,8 @@ mod tests {
         let all = [levels("a"), levels("b")].concat();
         let mut paths = Paths::new(7);
         paths.get_or_insert("/other");
-        for step in 0..500_usize {
-            let changed = &all[step * step / 3 % all.len()];
+        for step in 0..500_u32 {
+            let changed = &all[FixedState::with_seed(7).hash_one(step) as usize % all.len()];
             match paths.find(changed) {
                 Some(place) => paths.release(place),
                 None => _ = paths.get_or_insert(changed),
