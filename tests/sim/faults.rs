@@ -166,10 +166,10 @@ impl World {
     }
 
     /// Wipes a server's disk, if two conditions hold. Every voter has served clients before, and the voters that have
-    /// lost their history, including this one, remain a minority.
+    /// lost their history, including this one, remain a minority. A voter with a corrupted file counts as one of them.
     fn lose_disk(&mut self, wipe: &Wipe) {
         let voters = &self.servers[..self.plan.participants];
-        let wiped = 1 + voters.iter().filter(|server| server.is_in_doubt).count();
+        let wiped = 1 + voters.iter().filter(|server| server.is_in_doubt || server.is_rotten).count();
         if self.servers[wipe.server].is_in_doubt
             || !voters.iter().all(|server| server.has_served)
             || 2 * wiped >= voters.len()

@@ -66,8 +66,9 @@ const MIDDLE: &[u64] = &[
 
 /// These seeds run with their ordinary plan. Add new ones here.
 const LATER: &[u64] = &[
-    3065, // A member exited because its disk was too full for a truncation.
-    5428, // Simulator: the history was shorter than one round trip, so a learner never caught up.
+    3065,   // A member exited because its disk was too full for a truncation.
+    5428,   // Simulator: the history was shorter than one round trip, so a learner never caught up.
+    117860, // Simulator: it wiped one voter while another had a corrupted file, so a quorum lost its data.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {
