@@ -166,10 +166,10 @@ impl Summary {
         match *level {
             Level::ERROR => tracing::error!(
                 target: "server",
-                dropped, "more lines like this were not logged: {message}"
+                dropped, "suppressed repeats of a log message: {message}"
             ),
-            Level::WARN => tracing::warn!(target: "server", dropped, "more lines like this were not logged: {message}"),
-            _ => tracing::info!(target: "server", dropped, "more lines like this were not logged: {message}"),
+            Level::WARN => tracing::warn!(target: "server", dropped, "suppressed repeats of a log message: {message}"),
+            _ => tracing::info!(target: "server", dropped, "suppressed repeats of a log message: {message}"),
         }
     }
 }

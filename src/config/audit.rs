@@ -1,4 +1,4 @@
-//! The audit log.
+//! Reads the audit log's settings.
 //!
 //! Sources: `ZKAuditProvider`, and the properties in Apache's `conf/logback.xml`.
 

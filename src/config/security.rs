@@ -39,7 +39,7 @@ pub struct SecurityConfig {
     pub any_sasl_user: Option<String>,
     /// `X509AuthenticationProvider.superUser`.
     pub x509_super_user: Option<String>,
-    /// The EnsembleAuthenticationProvider and `ensembleAuthName`.
+    /// Whether the `ensemble` scheme is enabled, and which names it accepts (`ensembleAuthName`).
     pub ensemble_scheme: EnsembleScheme,
 }
 

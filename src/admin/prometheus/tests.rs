@@ -1,5 +1,5 @@
-//! `tests/admin/metrics.py` compares the families with Apache's, and `tests/admin/prometheus.py` lets Prometheus parse
-//! both formats. These tests cover the rest.
+//! Unit tests of the Prometheus output. Two checks are elsewhere: `tests/admin/metrics.py` compares the metric families
+//! with Apache's, and `tests/admin/prometheus.py` has Prometheus parse the text and protobuf formats.
 
 use std::collections::BTreeSet;
 

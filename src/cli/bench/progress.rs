@@ -1,4 +1,4 @@
-//! The progress line, and the per-second statistics that it shows.
+//! The load generator's progress line, and the per-second statistics that it shows.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};

@@ -79,8 +79,8 @@ pub fn run(args: &ShellArgs) -> ExitCode {
         }
     };
     if !command.is_empty() {
-        // For a single command, do not print the session's close event after the result.
         shell.last = shell.execute(&command, None);
+        // For a single command, do not print the session's close event after the result.
         screen.set_shows_events(false);
         shell.client.close();
         return shell.last.code();

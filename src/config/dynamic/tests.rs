@@ -1,3 +1,5 @@
+//! Tests of saving and loading dynamic configuration files, including a crash between any two file operations.
+
 use std::cell::Cell;
 
 use tempfile::TempDir;

@@ -1,3 +1,5 @@
+//! Tests of loading a whole configuration from its sources.
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;

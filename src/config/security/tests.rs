@@ -1,3 +1,5 @@
+//! Tests of the authentication and TLS settings.
+
 use super::*;
 use crate::config::{Config, Machine, Source, Variables, load, load_with_environment};
 

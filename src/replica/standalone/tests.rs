@@ -1,3 +1,5 @@
+//! Tests of the replica of a standalone server.
+
 use std::sync::Arc;
 use std::time::Duration;
 

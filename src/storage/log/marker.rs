@@ -84,8 +84,8 @@ impl Marker {
     /// Decodes the marker file. An all-zero slot holds no marker.
     ///
     /// A marker fits into one sector, so a power failure cannot tear it. An invalid slot is therefore corrupted, and
-    /// the log position that it held is unknown. The result distinguishes this case from "no marker". Without that
-    /// position, recovery cannot tell whether an invalid last frame is torn or corrupted.
+    /// its log position is lost. Recovery needs that position to tell a torn last frame from a corrupted one. The
+    /// result therefore reports the slot in `damaged`, instead of treating it as empty.
     pub fn read(file: &[u8]) -> Markers {
         let mut markers = Markers { newest: None, damaged: None };
         for slot in 0..2 {

@@ -1,3 +1,5 @@
+//! Tests of reading Apache's data folders.
+
 mod histories;
 
 use std::cell::RefCell;
