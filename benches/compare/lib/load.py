@@ -15,9 +15,9 @@ import re
 import subprocess
 
 from benches.compare.lib import sides  # noqa: F401  (which leads to tests/lib)
-from tests import ROOT
 from tests.lib.servers import die_with_parent
 
+ROOT_ZNODE = "/bench"
 PATIENCE_SECONDS = 600
 
 
@@ -83,7 +83,7 @@ class Load:
             name,
             "--quiet",
             "--root",
-            ROOT,
+            ROOT_ZNODE,
             "--json",
             file,
         ]
@@ -125,7 +125,7 @@ class Load:
             "--hosts",
             ",".join(hosts),
             "--root",
-            ROOT,
+            ROOT_ZNODE,
             "--keys",
             str(keys),
             "--data",
