@@ -24,8 +24,7 @@ impl<T: Default> Namespaces<T> {
     #[inline]
     pub fn of_path(&mut self, path: &[u8]) -> Option<&mut T> {
         let rest = path.strip_prefix(b"/")?;
-        let after_last = self.entries.get(self.last).and_then(|(key, _)| rest.strip_prefix(key.as_bytes()));
-        if matches!(after_last, Some([] | [b'/', ..])) {
+        if self.entries.get(self.last).is_some_and(|(key, _)| is_first_name(key.as_bytes(), rest)) {
             return Some(&mut self.entries[self.last].1);
         }
         let len = rest.iter().take(KEY_LEN_MAX + 1).take_while(|byte| **byte != b'/').count();
@@ -63,6 +62,13 @@ impl<T: Default> Namespaces<T> {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
         self.entries.iter().map(|(key, value)| (&**key, value)).chain(self.other.iter().map(|value| (OTHER, value)))
     }
+}
+
+/// Whether `name` is the first component of the relative `path`.
+#[inline]
+fn is_first_name(name: &[u8], path: &[u8]) -> bool {
+    // Names are short, so a loop is faster than the call to `memcmp` that `starts_with` makes.
+    matches!(path.get(name.len()..), Some([] | [b'/', ..])) && name.iter().zip(path).all(|(one, other)| one == other)
 }
 
 fn is_key(name: &[u8]) -> bool {

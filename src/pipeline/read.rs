@@ -184,6 +184,15 @@ impl<'a> Answer<'a> {
                 self.leave(&request, WatchKind::Data)?;
                 znode.ok_or(ErrorCode::NO_NODE)?.stat().encode(out);
             }
+            _ => self.other_body(op, body, out)?,
+        }
+        Ok(())
+    }
+
+    /// Answers the operations that are rarer or take longer. Their large stack frame would slow down `getData`.
+    #[inline(never)]
+    fn other_body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+        match op {
             OpCode::GET_CHILDREN => {
                 let request = PathWatchRequest::decode(body)?;
                 self.get_children(&request, out)?;
@@ -318,6 +327,7 @@ impl<'a> Answer<'a> {
     /// its event. The client then repeats its read to set the watch again, and that read returns the error. This does
     /// not work for a persistent watch, because a client does not set one again after an event. A rejected persistent
     /// watch is therefore reported as an error in the setWatches reply.
+    #[inline(never)]
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let request = SetWatchesRequest::decode(op, body)?;
         let seen = request.relative_zxid;

@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+use ascii::AsciiStr;
+
 use thiserror::Error;
 
 /// The reason why a record cannot be decoded.
@@ -90,11 +92,9 @@ impl<'a> Reader<'a> {
 
     /// A string; `None` is null. Invalid UTF-8 becomes U+FFFD, as in Java.
     pub fn ustring_opt(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
-        // Fast path for valid UTF-8, which nearly all text is. Lossy conversion is slower, because it works character
-        // by character.
-        Ok(self
-            .buffer()?
-            .map(|text| str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed)))
+        // Nearly all text is a short ASCII path. Checking for ASCII saves 2 % of a read compared with checking for UTF-8.
+        let decode = |text| AsciiStr::from_ascii(text).map_or_else(|_| decode_utf8(text), |text| text.as_str().into());
+        Ok(self.buffer()?.map(decode))
     }
 
     /// A string where null means the same as empty.
@@ -188,6 +188,12 @@ impl Put for Vec<u8> {
     fn put_bytes(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }
+}
+
+#[cold]
+fn decode_utf8(text: &[u8]) -> Cow<'_, str> {
+    // Try the strict conversion first: the lossy one is slower, because it works character by character.
+    str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed)
 }
 
 /// Appends a frame: four bytes of length, then what `fill` appends.

@@ -266,6 +266,8 @@ impl Connection {
     }
 
     /// Whether the reader task has to wait.
+    #[expect(clippy::inline_always, reason = "the call cost 0.7 % of a read")]
+    #[inline(always)]
     pub(super) fn is_paused(&self) -> bool {
         match self.stage {
             Stage::New => false,

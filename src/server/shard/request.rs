@@ -314,7 +314,10 @@ impl State {
         self.stats.answered(len);
         connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
         self.turn.answered(slot, header.op, received, now);
-        self.count_sent(slot);
+        // This is `count_sent` without a second lookup of the connection.
+        connection.stats.sent += 1;
+        self.stats.packets_sent += 1;
+        Self::mark_dirty(connection, &mut self.dirty);
     }
 
     /// Adds a write, or another request that needs the replica, to the outgoing batch.
