@@ -1,6 +1,8 @@
 //! Finds the parent path for a create or delete. As in Apache, this step comes before full [path
 //! validation](crate::wire::path).
 
+use memchr::{memchr, memrchr};
+
 /// The znode that holds the configuration.
 pub const CONFIG_PATH: &str = "/zookeeper/config";
 
@@ -9,8 +11,8 @@ const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 
 /// The parent path for a create, before full validation (`validatePathForCreate`). `None` means BAD_ARGUMENTS.
 pub(super) fn parent_for_create(path: &str) -> Option<&str> {
-    match path.rfind('/') {
-        Some(_) if path.contains('\0') => None,
+    match memrchr(b'/', path.as_bytes()) {
+        Some(_) if memchr(0, path.as_bytes()).is_some() => None,
         Some(0) => Some("/"),
         Some(slash) => Some(&path[..slash]),
         None => None,

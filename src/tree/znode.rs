@@ -7,6 +7,8 @@
 use std::hint::black_box;
 use std::ops::Deref;
 
+use memchr::memrchr;
+
 use super::acl_table::{ACL_IDS_MAX, AclId};
 use super::digest;
 use super::ephemeral_type::{self, OwnerKind, OwnerOptions};
@@ -226,7 +228,7 @@ pub(super) struct NodeOptions {
 
 /// Splits a path into parent and name. `None` for the root and for strings that cannot be a child's path.
 pub(super) fn split_path(path: &str) -> Option<(&str, &str)> {
-    let slash = path.rfind('/')?;
+    let slash = memrchr(b'/', path.as_bytes())?;
     let (parent, name) = (&path[..slash], &path[slash + 1..]);
     match (parent, name) {
         // Reject an empty name. Also reject the parent "/", which would make "//a" a child of the root.
@@ -238,7 +240,7 @@ pub(super) fn split_path(path: &str) -> Option<(&str, &str)> {
 
 /// The name at the end of a path.
 fn name_in(path: &str) -> &str {
-    let slash = path.rfind('/').expect("a path has a slash");
+    let slash = memrchr(b'/', path.as_bytes()).expect("a path has a slash");
     &path[slash + 1..]
 }
 
