@@ -1,0 +1,66 @@
+"""Compares the throughput of two builds of our server, to about 1 % even on a noisy machine.
+
+    benches/compare/builds OLD NEW                 two `zoo-server` binaries; about 4 minutes
+    benches/compare/builds OLD NEW --at-most 2     fails if NEW is more than 2 % slower in any row
+
+Both builds run at the same time, each under its own pipelined load, so the machine's noise affects both alike. They
+compete for the cores, and the more efficient build completes more requests. This method needs a load that uses all
+cores, as on a small machine. It does not measure latency or the maximum throughput.
+"""
+
+import argparse
+import contextlib
+import math
+import os
+import statistics
+import sys
+import tempfile
+
+from benches.compare.lib.load import Load, results_of
+from benches.compare.lib.sides import One, Three
+from benches.compare.lib.stages import DATA, KEYS
+
+SETUPS = (("one server", One, ("get", "set", "create")), ("three servers", Three, ("set",)))
+LOAD = {"keys": KEYS, "data": DATA, "connections": 32, "outstanding": 32, "warm_up": "0s", "duration": "3s",
+        "reuse": True, "keep": True}
+
+
+def measure(load, binaries, setup, workloads):
+    """Starts both builds in the order of `binaries`. Yields each workload with the requests per second of each build."""
+    with contextlib.ExitStack() as running:
+        hosts = {}
+        for build, binary in binaries:
+            os.environ["ZOO_SERVER"] = binary
+            hosts[build] = running.enter_context(setup("zoo")).hosts
+            load.prepare(hosts[build], keys=KEYS, data=DATA)
+        for work in workloads:
+            results = results_of([load.start(work, hosts[build], name=build, **LOAD) for build in hosts])
+            yield work, {build: result["per_second"] for build, result in zip(hosts, results)}
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("old", type=os.path.abspath)
+    parser.add_argument("new", type=os.path.abspath, help="also generates the load for both")
+    parser.add_argument("--rounds", type=int, default=12)
+    parser.add_argument("--at-most", type=float, default=math.inf, metavar="PERCENT")
+    options = parser.parse_args()
+    if options.rounds < 2:
+        parser.error("--rounds must be at least 2")
+    binaries, changes = [("old", options.old), ("new", options.new)], {}
+    with tempfile.TemporaryDirectory() as folder:
+        load = Load(options.new, folder)
+        for number in range(1, options.rounds + 1):
+            print(f"round {number} of {options.rounds}", file=sys.stderr, flush=True)
+            binaries.reverse()
+            for name, setup, workloads in SETUPS:
+                for work, rates in measure(load, binaries, setup, workloads):
+                    changes.setdefault(f"{work}, {name}", []).append(100 * (rates["new"] / rates["old"] - 1))
+    print("Change of throughput: the mean of all rounds, and twice its standard error.")
+    for row, values in changes.items():
+        print(f"{row:22} {statistics.mean(values):+5.1f} % ± {2 * statistics.stdev(values) / math.sqrt(len(values)):.1f}")
+    return int(any(statistics.mean(values) < -options.at_most for values in changes.values()))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
