@@ -10,7 +10,7 @@ use std::mem;
 
 use foldhash::fast::FixedState;
 
-use super::paths::PathSlot;
+use super::slot::PathSlot;
 use super::{
     ALL, CHILD_ONCE, CHILD_PERSISTENT, DATA_ONCE, DATA_PERSISTENT, DATA_RECURSIVE, MODE_BITS, Modes, Tables,
     WatchTable, Watcher,

@@ -1,6 +1,6 @@
 //! Counts watches for the web console. Each call counts one path, so that the caller can do other work in between.
 
-use super::paths::PathSlot;
+use super::slot::PathSlot;
 use super::{CHILD_ONCE, DATA_ONCE, DATA_PERSISTENT, DATA_RECURSIVE, Modes, WatchTable, Watcher};
 
 /// The number of watches of each kind on one path.

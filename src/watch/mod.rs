@@ -21,6 +21,7 @@ mod burst;
 mod census;
 mod paths;
 mod prefixes;
+mod slot;
 mod small_vec;
 mod watchers;
 
@@ -28,7 +29,8 @@ use std::collections::BTreeMap;
 
 pub use self::burst::{Burst, Events, Fired, positions};
 pub use self::census::WatchCounts;
-use self::paths::{IndexEntry, PathSlot, Paths};
+use self::paths::{IndexEntry, Paths};
+use self::slot::PathSlot;
 use self::small_vec::SmallVec32;
 use self::watchers::Watchers;
 use crate::wire::watch_event::EventType;

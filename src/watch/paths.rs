@@ -11,12 +11,8 @@ use foldhash::fast::FixedState;
 use std::hash::BuildHasher;
 
 use super::prefixes::Prefixes;
+use super::slot::PathSlot;
 use super::watchers::Watchers;
-
-/// The position of a path in `Paths::entries`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[repr(transparent)]
-pub(super) struct PathSlot(pub(super) u32);
 
 #[derive(Clone, Debug)]
 struct Entry {

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 
-use super::paths::PathSlot;
+use super::slot::PathSlot;
 
 /// The known prefixes of one table's long paths.
 #[derive(Clone, Debug)]
