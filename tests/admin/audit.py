@@ -162,7 +162,9 @@ def standalone():
             client = connect(server)
             assert client.create("/expires", flags=EPHEMERAL)[0] == OK
             connect(server, **{**client.ticket(), "timeout_ms": 1000}).drop()
-            wait_for("the expiry", lambda: logged(server)[-1]["operation"] == SESSION_END)
+            # The scenario also ends with a SESSION_END line, so check the znode too.
+            wait_for("the expiry", lambda: any((record["operation"], record.get("znode")) == (SESSION_END, "/expires")
+                                               for record in logged(server)))
             server.stop()
             first_run = logged(server)
             with socket.create_server((server.host, server.port)):
