@@ -3,6 +3,8 @@
     benches/compare/builds OLD NEW                 two `zoo-server` binaries; about 4 minutes
     benches/compare/builds OLD NEW --at-most 2     fails if NEW is more than 2 % slower in any row
 
+Copy target/release/zoo-server before you make a change, and pass the copy as OLD.
+
 Both builds run at the same time, each under its own pipelined load, so the machine's noise affects both alike. They
 compete for the cores, and the more efficient build completes more requests. This method needs a load that uses all
 cores, as on a small machine. It does not measure latency or the maximum throughput.
@@ -16,6 +18,7 @@ import statistics
 import sys
 import tempfile
 
+from benches.compare.lib.begin import set_up
 from benches.compare.lib.load import Load, results_of
 from benches.compare.lib.sides import One, Three
 from benches.compare.lib.stages import DATA, KEYS
@@ -38,15 +41,22 @@ def measure(load, binaries, setup, workloads):
             yield work, {build: result["per_second"] for build, result in zip(hosts, results)}
 
 
+def program(path):
+    if not (os.path.isfile(path) and os.access(path, os.X_OK)):
+        raise argparse.ArgumentTypeError(f"{path} is not an executable file; pass the path of a zoo-server binary")
+    return os.path.abspath(path)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("old", type=os.path.abspath)
-    parser.add_argument("new", type=os.path.abspath, help="also generates the load for both")
-    parser.add_argument("--rounds", type=int, default=12)
-    parser.add_argument("--at-most", type=float, default=math.inf, metavar="PERCENT")
+    parser.add_argument("old", type=program, help="the binary before the change")
+    parser.add_argument("new", type=program, help="the binary after the change; it also generates both loads")
+    parser.add_argument("--rounds", type=int, default=12, help="more rounds give a smaller error (default: 12)")
+    parser.add_argument("--at-most", type=float, default=math.inf, metavar="PERCENT", help="the allowed mean slowdown")
     options = parser.parse_args()
     if options.rounds < 2:
         parser.error("--rounds must be at least 2")
+    set_up(False)
     binaries, changes = [("old", options.old), ("new", options.new)], {}
     with tempfile.TemporaryDirectory() as folder:
         load = Load(options.new, folder)
@@ -59,7 +69,10 @@ def main():
     print("Change of throughput: the mean of all rounds, and twice its standard error.")
     for row, values in changes.items():
         print(f"{row:22} {statistics.mean(values):+5.1f} % ± {2 * statistics.stdev(values) / math.sqrt(len(values)):.1f}")
-    return int(any(statistics.mean(values) < -options.at_most for values in changes.values()))
+    slower = [row for row, values in changes.items() if statistics.mean(values) < -options.at_most]
+    for row in slower:
+        print(f"FAILED: {row} is more than {options.at_most:g} % slower")
+    return 1 if slower else 0
 
 
 if __name__ == "__main__":

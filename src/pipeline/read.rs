@@ -189,7 +189,8 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
-    /// Answers the operations that are rarer or take longer. Their large stack frame would slow down `getData`.
+    /// Answers all reads except `getData` and `exists`. It is not inlined, because its large stack frame would slow
+    /// down those two. The same applies to [`Self::set_watches`].
     #[inline(never)]
     fn other_body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         match op {

@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
 
     /// A string; `None` is null. Invalid UTF-8 becomes U+FFFD, as in Java.
     pub fn ustring_opt(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
-        // Nearly all text is a short ASCII path. Checking for ASCII saves 2 % of a read compared with checking for UTF-8.
+        // Nearly all text is a short ASCII path. An ASCII check is cheaper than UTF-8 validation.
         let decode = |text| AsciiStr::from_ascii(text).map_or_else(|_| decode_utf8(text), |text| text.as_str().into());
         Ok(self.buffer()?.map(decode))
     }

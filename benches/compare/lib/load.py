@@ -1,6 +1,6 @@
 """Runs `zoo-server bench`, and reads its result.
 
-    from tests.lib.load import Load
+    from benches.compare.lib.load import Load
     load = Load(binary, folder)                            # the folder gets a JSON file for each run
     result = load.run("get", ["127.0.0.1:2181"], name="reads apache 1", connections=32, outstanding=32)
     result["per_second"], result["latency_us"]["p99"], result["timeline"]

@@ -411,7 +411,7 @@ impl State {
         }
     }
 
-    /// Counts a frame that was added to `out`, and schedules the flush.
+    /// Counts a frame that was added to `out`, and schedules the flush. [`Self::answer_read`] has a copy of this code.
     pub(super) fn count_sent(&mut self, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.stats.sent += 1;
