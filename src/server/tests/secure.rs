@@ -93,13 +93,6 @@ fn a_connection_with_a_worn_key_ends_when_all_is_answered() {
 /// Each handshake costs the server a signature. Many concurrent handshakes must not starve a connected client.
 #[test]
 fn a_client_is_served_between_the_handshakes_of_others() {
-    // On a busy machine, the server can finish all handshakes while the test's thread waits for a core.
-    let mut attempts = std::iter::repeat_with(pings_during_handshakes).take(3);
-    assert!(attempts.any(|served| served > 20), "at most 20 requests were answered during the handshakes");
-}
-
-/// The number of pings that one client gets answered, one after the other, while a new server runs 200 handshakes.
-fn pings_during_handshakes() -> i32 {
     const HANDSHAKES: usize = 200;
     let folder = tempfile::tempdir().expect("a folder");
     let server = start(folder.path(), tls::open_acceptor(), HANDSHAKES as u32);
@@ -119,8 +112,8 @@ fn pings_during_handshakes() -> i32 {
         served += 1;
         waiting.retain(|stream| stream.peek(&mut [0]).is_err());
     }
+    assert!(served > 20, "{served} requests were answered during {HANDSHAKES} handshakes");
     server.stop();
-    served
 }
 
 /// Whether a new client is accepted within half of [`PATIENCE`]. `meanwhile` is called between its attempts.
