@@ -27,7 +27,8 @@ const HOLD_MAX: Duration = Duration::from_micros(500);
 /// throughput. With 8 clients, holding a batch so that all clients share one disk sync gave the same throughput as two
 /// syncs without holding. With 100 clients, holding lowered throughput by 10%.
 const RECORDS_MAX: u64 = 16;
-/// The limit of the backoff. After a batch was held in vain, at most this many batches are launched without being held.
+/// The limit of the backoff. If a held batch does not receive its expected writes, at most this many later batches are
+/// launched without a delay.
 const SKIP_MAX: u32 = 512;
 /// The backoff is halved after this many held batches in a row have received their expected writes in time. One success
 /// is not enough, because holding costs more than it gains if every second attempt fails. For example, take two

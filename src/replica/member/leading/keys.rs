@@ -36,8 +36,8 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "a server does not support secret session passwords or has zoo.sessionPasswords=apache; switching to \
-                 Apache's passwords and closing client connections, so that clients get new passwords when they reconnect"
+                "switching to Apache's session passwords, closing client connections: a server does not support secret \
+                 passwords or has zoo.sessionPasswords=apache"
             );
             clients::close_users_of_key(core);
         }
