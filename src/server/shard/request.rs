@@ -314,10 +314,7 @@ impl State {
         self.stats.answered(len);
         connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
         self.turn.answered(slot, header.op, received, now);
-        // This is `count_sent` without a second lookup of the connection.
-        connection.stats.sent += 1;
-        self.stats.packets_sent += 1;
-        Self::mark_dirty(connection, &mut self.dirty);
+        Self::count_frame(connection, &mut self.stats.packets_sent, &mut self.dirty);
     }
 
     /// Adds a write, or another request that needs the replica, to the outgoing batch.
@@ -411,13 +408,19 @@ impl State {
         }
     }
 
-    /// Counts a frame that was added to `out`, and schedules the flush. [`Self::answer_read`] has a copy of this code.
+    /// Counts a frame that was added to `out`, and schedules the flush.
     pub(super) fn count_sent(&mut self, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot) {
-            connection.stats.sent += 1;
-            self.stats.packets_sent += 1;
-            Self::mark_dirty(connection, &mut self.dirty);
+            Self::count_frame(connection, &mut self.stats.packets_sent, &mut self.dirty);
         }
+    }
+
+    /// Like [`Self::count_sent`], for a caller that has already looked up the connection.
+    #[inline]
+    fn count_frame(connection: &mut Connection, packets_sent: &mut u64, dirty: &mut Vec<u32>) {
+        connection.stats.sent += 1;
+        *packets_sent += 1;
+        Self::mark_dirty(connection, dirty);
     }
 }
 
