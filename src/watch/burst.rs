@@ -4,13 +4,18 @@
 //! [`WatchTable::fire`] visits every watcher of every event. A [`Burst`] first notes which events concern each watched
 //! path, as a bit set. It then visits each watcher of these paths once, and gives it all its events as one bit set. The
 //! result is the same as that of firing the events one by one.
+//!
+//! Often the same clients watch many paths, for example each child of a znode. Consecutive paths with identical watcher
+//! lists therefore form a *run*, and the burst visits only one list per run.
 
 use std::collections::HashMap;
-use std::mem;
+use std::{iter, mem};
 
 use foldhash::fast::FixedState;
+use smallvec::SmallVec;
 
 use super::slot::PathSlot;
+use super::watchers::Watchers;
 use super::{
     ALL, CHILD_ONCE, CHILD_PERSISTENT, DATA_ONCE, DATA_PERSISTENT, DATA_RECURSIVE, MODE_BITS, Modes, Tables,
     WatchTable, Watcher,
@@ -58,18 +63,30 @@ struct Touched {
     above: Option<usize>,
 }
 
-impl Touched {
-    /// The events for a watcher with these modes. A one-shot watch gets only the first event of its table.
-    fn heard_by(&self, modes: Modes) -> Events {
+/// The events that each watch mode receives, on one path or on a run of paths.
+#[derive(Clone, Copy, Default)]
+struct ByMode([Events; MODE_BITS as usize]);
+
+impl ByMode {
+    /// Adds the events of a path. A one-shot watch gets only the path's first data event, or its first child event.
+    fn with(mut self, path: &Touched) -> Self {
         let first = |events: Events| events & events.wrapping_neg();
-        let of = |mode: Modes, events: Events| if modes & mode != 0 { events } else { 0 };
-        of(DATA_ONCE, first(self.data))
-            | of(DATA_PERSISTENT, self.data)
-            | of(DATA_RECURSIVE, self.data | self.below)
-            | of(CHILD_ONCE, first(self.child))
-            | of(CHILD_PERSISTENT, self.child)
+        let mut add = |mode: Modes, events: Events| self.0[mode.trailing_zeros() as usize] |= events;
+        add(DATA_ONCE, first(path.data));
+        add(DATA_PERSISTENT, path.data);
+        add(DATA_RECURSIVE, path.data | path.below);
+        add(CHILD_ONCE, first(path.child));
+        add(CHILD_PERSISTENT, path.child);
+        self
     }
 
+    /// The events for a watcher with these modes.
+    fn heard_by(&self, modes: Modes) -> Events {
+        self.0.iter().enumerate().fold(0, |all, (bit, events)| if modes >> bit & 1 == 1 { all | events } else { all })
+    }
+}
+
+impl Touched {
     /// The one-shot modes that these events use up.
     fn spent(&self) -> Modes {
         (if self.data != 0 { DATA_ONCE } else { 0 }) | (if self.child != 0 { CHILD_ONCE } else { 0 })
@@ -97,6 +114,40 @@ impl Fired {
     /// The events that have more than one watcher.
     pub fn shared(&self) -> Events {
         self.digits[1..].iter().fold(0, |shared, digit| shared | digit)
+    }
+
+    /// Adds the events of each of `watchers` to its entry in `heard`. Returns the union of their modes.
+    #[inline(never)]
+    fn collect(&mut self, watchers: &Watchers, by_mode: &ByMode, heard: &mut [Events]) -> Modes {
+        self.steps += watchers.words().len();
+        if let Some(modes) = watchers.common_modes() {
+            self.give(by_mode.heard_by(modes), watchers.words(), heard);
+            return modes;
+        }
+        watchers.words().fold(0, |modes, word| {
+            self.give(by_mode.heard_by(word), iter::once(word), heard);
+            modes | word & ALL
+        })
+    }
+
+    /// Adds `events` to the entry in `heard` of each watcher in `words`, and lists the watchers whose entry was empty.
+    fn give(&mut self, events: Events, words: impl Iterator<Item = u32>, heard: &mut [Events]) {
+        if events == 0 {
+            return;
+        }
+        for word in words {
+            let heard = &mut heard[(word >> MODE_BITS) as usize];
+            if mem::replace(heard, *heard | events) == 0 {
+                self.list(Watcher(word >> MODE_BITS));
+            }
+        }
+    }
+
+    /// This is a separate function so that the loop in [`Self::give`] keeps its values in registers.
+    #[cold]
+    #[inline(never)]
+    fn list(&mut self, watcher: Watcher) {
+        self.watchers.push((watcher, 0));
     }
 
     /// Adds one to the count of each of `events`.
@@ -180,7 +231,7 @@ impl Burst {
         let (taken, logged) = self.early.insert(watcher, (self.events, self.log.len())).unwrap_or_default();
         let add = |all: Events, at: &usize| {
             let touched = &self.touched[*at];
-            all | touched.heard_by(table.paths.watchers(touched.slot).modes(watcher))
+            all | ByMode::default().with(touched).heard_by(table.paths.watchers(touched.slot).modes(watcher))
         };
         // Search the shorter list: the watcher's own paths, or those with events since its last call. Both can be long.
         let (own, new) = (left.slots.as_slice(), &self.log[logged..]);
@@ -198,25 +249,18 @@ impl Burst {
         if self.heard.len() < table.left.len() {
             self.heard.resize(table.left.len(), 0);
         }
-        for touched in self.touched.drain(..) {
-            // Consecutive watchers usually have the same modes, so reuse the previous result.
-            let (mut modes, mut events, mut all_modes) = (0, 0, 0);
-            let words = table.paths.watchers(touched.slot).words();
-            fired.steps += words.len();
-            for word in words {
-                if word & ALL != modes {
-                    (modes, events) = (word & ALL, touched.heard_by(word));
-                    all_modes |= modes;
-                }
-                let heard = &mut self.heard[(word >> MODE_BITS) as usize];
-                if *heard == 0 && events != 0 {
-                    fired.watchers.push((Watcher(word >> MODE_BITS), 0));
-                }
-                *heard |= events;
-            }
-            if all_modes & touched.spent() != 0 {
-                table.spend(touched.slot, touched.spent());
-                table.paths.release_if_unwatched(touched.slot);
+        let mut rest = self.touched.as_slice();
+        while let [first, ..] = rest {
+            let watchers = table.paths.watchers(first.slot);
+            let is_alike =
+                |next: &&Touched| next.spent() == first.spent() && table.paths.watchers(next.slot) == watchers;
+            let run;
+            (run, rest) = rest.split_at(1 + rest[1..].iter().take_while(is_alike).count());
+            let by_mode = run.iter().fold(ByMode::default(), ByMode::with);
+            if fired.collect(watchers, &by_mode, &mut self.heard) & first.spent() != 0 {
+                let slots: SmallVec<[PathSlot; 8]> = run.iter().map(|touched| touched.slot).collect();
+                table.spend(&slots, first.spent());
+                slots.iter().for_each(|slot| table.paths.release_if_unwatched(*slot));
             }
         }
         let mut watchers = mem::take(&mut fired.watchers);
@@ -227,6 +271,7 @@ impl Burst {
             *events != 0
         });
         self.events = 0;
+        self.touched.clear();
         self.by_slot.clear();
         self.log.clear();
         self.early.clear();

@@ -26,6 +26,7 @@ mod small_vec;
 mod watchers;
 
 use std::collections::BTreeMap;
+use std::iter;
 
 pub use self::burst::{Burst, Events, Fired, positions};
 pub use self::census::WatchCounts;
@@ -211,6 +212,14 @@ const fn path_units(path: &str) -> u32 {
     (path.len() / PATH_UNIT_BYTES) as u32
 }
 
+/// The amount by which some paths increase the counters of a watcher that watches them.
+#[derive(Clone, Copy, Default)]
+struct Weight {
+    paths: u32,
+    path_units: u32,
+    long_bytes: usize,
+}
+
 /// The approximate memory of a watched path, without its text: the slot, the index entry and the allocator's overhead.
 const PATH_OVERHEAD_BYTES: usize = 80;
 
@@ -247,7 +256,7 @@ impl WatchTable {
         }
         let slot = self.paths.get_or_insert(path);
         let before = self.paths.watchers_mut(slot).add(watcher, kind.modes());
-        self.count(before, before | kind.modes());
+        self.count(1, before, before | kind.modes());
         if before == 0 {
             let index = watcher.0 as usize;
             if self.left.len() <= index {
@@ -311,7 +320,7 @@ impl WatchTable {
                 }
             }
             if modes & spent != 0 {
-                self.spend(place.slot, spent);
+                self.spend(&[place.slot], spent);
                 if self.paths.watchers(place.slot).is_empty() {
                     self.paths.release(place);
                 }
@@ -480,40 +489,73 @@ impl WatchTable {
         })
     }
 
-    /// Removes the one-shot modes `spent` from all watchers of a path. The caller releases the path if none remain.
-    fn spend(&mut self, slot: PathSlot, spent: Modes) {
-        let mut watchers = std::mem::replace(self.paths.watchers_mut(slot), Watchers::NONE);
-        watchers.remove_from_all(spent, |watcher, before| {
-            self.count(before, before & !spent);
-            if before & !spent == 0 {
-                self.no_longer_watching(slot, watcher);
+    /// Removes the one-shot modes `spent` from all watchers of these paths. The paths must have identical watcher
+    /// lists, so that one pass serves them all. The caller releases each path that has no watchers left.
+    fn spend(&mut self, slots: &[PathSlot], spent: Modes) {
+        let [first, others @ ..] = slots else { return };
+        let weight = self.weight_of(slots);
+        let mut watchers = std::mem::replace(self.paths.watchers_mut(*first), Watchers::NONE);
+        match watchers.common_modes() {
+            // The usual case, in which every watch ends. It needs much less work per watcher.
+            Some(modes) if modes & !spent == 0 => {
+                self.count(slots.len() * watchers.words().len(), modes, 0);
+                self.no_longer_watching(weight, watchers.words().map(|word| Watcher(word >> MODE_BITS)));
+                watchers = Watchers::NONE;
             }
-        });
-        *self.paths.watchers_mut(slot) = watchers;
+            _ => watchers.remove_from_all(spent, |watcher, before| {
+                self.count(slots.len(), before, before & !spent);
+                if before & !spent == 0 {
+                    self.no_longer_watching(weight, iter::once(watcher));
+                }
+            }),
+        }
+        others.iter().for_each(|slot| *self.paths.watchers_mut(*slot) = watchers.clone());
+        *self.paths.watchers_mut(*first) = watchers;
     }
 
     fn remove_modes(&mut self, slot: PathSlot, watcher: Watcher, removed: Modes) {
         let before = self.paths.watchers(slot).modes(watcher);
-        self.count(before, before & !removed);
+        self.count(1, before, before & !removed);
         if self.paths.watchers_mut(slot).remove(watcher, removed) == 0 {
-            self.no_longer_watching(slot, watcher);
+            self.no_longer_watching(self.weight_of(&[slot]), iter::once(watcher));
             self.paths.release_if_unwatched(slot);
         }
     }
 
-    fn no_longer_watching(&mut self, slot: PathSlot, watcher: Watcher) {
-        let path = self.paths.path(slot);
-        let left = &mut self.left[watcher.0 as usize];
-        left.live -= 1;
-        left.path_units = left.path_units.wrapping_sub(path_units(path));
-        if path.len() > SHORT_PATH_BYTES {
-            let held = self.long_bytes_of.remove(&watcher).expect("it watches a long path") - long_bytes(path);
-            self.long_bytes_of.extend((held > 0).then_some((watcher, held)));
-            self.long_bytes -= long_bytes(path);
+    #[inline]
+    fn weight_of(&self, slots: &[PathSlot]) -> Weight {
+        slots.iter().map(|slot| self.paths.path(*slot)).fold(Weight::default(), |sum, path| Weight {
+            paths: sum.paths + 1,
+            path_units: sum.path_units.wrapping_add(path_units(path)),
+            long_bytes: sum.long_bytes + long_bytes(path),
+        })
+    }
+
+    /// Updates the counters of watchers that have stopped watching paths of this total weight.
+    #[inline]
+    fn no_longer_watching(&mut self, weight: Weight, watchers: impl Iterator<Item = Watcher> + Clone) {
+        if weight.long_bytes > 0 {
+            watchers.clone().for_each(|watcher| self.release_long_bytes(weight.long_bytes, watcher));
         }
-        if left.live == 0 {
-            left.slots = SmallVec32::NONE;
+        let all = self.left.as_mut_slice();
+        for watcher in watchers {
+            let left = &mut all[watcher.0 as usize];
+            left.live -= weight.paths;
+            left.path_units = left.path_units.wrapping_sub(weight.path_units);
+            if left.live == 0 {
+                left.slots = SmallVec32::NONE;
+            }
         }
+    }
+
+    #[cold]
+    fn release_long_bytes(&mut self, bytes: usize, watcher: Watcher) {
+        let held = self.long_bytes_of.get_mut(&watcher).expect("the watcher has a watch on a long path");
+        *held -= bytes;
+        if *held == 0 {
+            self.long_bytes_of.remove(&watcher);
+        }
+        self.long_bytes -= bytes;
     }
 
     /// Removes stale slots from a watcher's list if there are too many. A watch that fires is not removed from the list
@@ -532,10 +574,12 @@ impl WatchTable {
         }
     }
 
-    /// Updates the counters when a watch changes modes. As in Apache, a watch counts once per table that it is in.
-    fn count(&mut self, before: Modes, after: Modes) {
+    /// Updates the counters when the modes of this many watches change. As in Apache, a watch counts once for each
+    /// table (data or child) that it is in.
+    #[inline]
+    fn count(&mut self, watches: usize, before: Modes, after: Modes) {
         let step = |count: &mut usize, bits: Modes| {
-            *count = *count + usize::from(after & bits != 0) - usize::from(before & bits != 0);
+            *count = *count + watches * usize::from(after & bits != 0) - watches * usize::from(before & bits != 0);
         };
         step(&mut self.data_watches, IN_DATA);
         step(&mut self.child_watches, IN_CHILD);

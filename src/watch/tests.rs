@@ -457,7 +457,8 @@ fn a_burst_agrees_with_single_events() {
         seed ^= seed << 17;
         (seed >> 8) as usize % bound
     };
-    let paths = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/a/x", "/z", "/z/1", "/z/2", "/z/2/3", "/q", "/q/w/e"];
+    let long = format!("/q/{}", "w".repeat(SHORT_PATH_BYTES + 100));
+    let paths = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/a/x", "/z", "/z/1", "/z/2", "/z/2/3", "/q", "/q/w/e", &long];
     let kinds = [WatchKind::Data, WatchKind::Child, WatchKind::Persistent, WatchKind::PersistentRecursive];
     let events = [
         (EventType::NodeCreated, Tables::Data),
@@ -470,6 +471,13 @@ fn a_burst_agrees_with_single_events() {
         for _ in 0..next(20) {
             let kinds = &kinds[..2 + next(3)];
             table.add(paths[next(paths.len())], kinds[next(kinds.len())], Watcher(next(12) as u32));
+        }
+        // Give several paths the same watchers, so that the burst forms runs.
+        if next(2) == 0 {
+            let (kind, watcher) = (kinds[next(kinds.len())], Watcher(next(12) as u32));
+            (0..12).filter(|_| next(8) > 0).for_each(|other| table.drop_watcher(Watcher(other)));
+            paths.iter().for_each(|path| _ = table.add(path, kind, watcher));
+            paths.iter().for_each(|path| _ = table.add(path, WatchKind::Data, Watcher(11)));
         }
         let (mut single, mut expected, mut counts) = (table.clone(), [Events::MIN; 12], Vec::new());
         for _ in 0..next(200) {
@@ -496,9 +504,25 @@ fn a_burst_agrees_with_single_events() {
         assert!(positions(fired.shared()).eq((0..counts.len()).filter(|at| counts[*at] > 1)));
         assert_eq!((table.len(), table.bytes()), (single.len(), single.bytes()));
         assert!(table.by_watcher().eq(single.by_watcher()));
+        assert!((0..12).map(Watcher).all(|watcher| table.bytes_of(watcher) == single.bytes_of(watcher)));
+        assert_eq!((table.long_bytes, &table.long_bytes_of), (single.long_bytes, &single.long_bytes_of));
         told += counts.iter().sum::<u64>();
     }
     assert!(told > 10_000, "the test must let watches fire: {told}");
+}
+
+#[test]
+fn a_burst_visits_one_list_for_paths_with_the_same_watchers() {
+    let (mut table, mut burst) = (table(), Burst::default());
+    let paths = Vec::from_iter((0..Events::BITS).map(|number| format!("/{number}")));
+    for path in &paths {
+        (0..300).for_each(|watcher| _ = table.add(path, WatchKind::Data, Watcher(watcher)));
+    }
+    assert!(paths.iter().all(|path| burst.add(&table, path, Tables::Data)));
+    let fired = burst.fire(&mut table);
+    assert_eq!(fired.steps, 300);
+    assert_eq!(fired.watchers, Vec::from_iter((0..300).map(|watcher| (Watcher(watcher), Events::MAX))));
+    assert_eq!((table.len(), table.bytes()), (0, 0));
 }
 
 #[test]

@@ -10,15 +10,27 @@ pub(super) struct Watchers(SmallVec32);
 
 const _: () = assert!(Watcher::MAX << MODE_BITS | ALL == FREE, "the free marker must be the first invalid watcher");
 
+impl PartialEq for Watchers {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_slice() == other.0.as_slice()
+    }
+}
+
 impl Watchers {
     pub(super) const NONE: Self = Self(SmallVec32::NONE);
 
-    pub(super) fn words(&self) -> impl ExactSizeIterator<Item = u32> {
+    pub(super) fn words(&self) -> impl ExactSizeIterator<Item = u32> + Clone {
         self.0.as_slice().iter().copied()
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.as_slice().is_empty()
+    }
+
+    /// The modes of the watchers, if there are watchers and all have the same modes.
+    pub(super) fn common_modes(&self) -> Option<Modes> {
+        let (any, every) = self.words().fold((0, ALL), |(any, every), word| (any | word, every & word));
+        (any & ALL == every).then_some(every)
     }
 
     fn find(&self, watcher: Watcher) -> Result<usize, usize> {

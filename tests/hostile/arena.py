@@ -161,11 +161,12 @@ class Arena:
         check(gone is None, f"the server did not answer the attacker ({gone}); others waited {max(worst) * 1000:.0f} ms at most")
         return worst, end - start
 
-    def check_latency(self, strike, rounds=3):
-        """Others wait at most `DELAY_MAX` longer while `strike()` runs, in most of the rounds."""
+    def check_latency(self, strike, rounds=3, prepare=lambda: None):
+        """Others wait at most `DELAY_MAX` longer while `strike()` runs, in most of the rounds. `prepare()` runs before
+        each round, and is not measured."""
         quiet, attacked, seconds = [], [], 0.0
         for _ in range(rounds):
-            self.worst_during(lambda: None)  # discard earlier samples
+            self.worst_during(prepare)  # discard earlier samples
             pause = min(max(seconds, QUIET_SECONDS[0]), QUIET_SECONDS[1])
             quiet.append(self.worst_during(lambda: time.sleep(pause))[0])  # a phase without an attack
             worst, seconds = self.worst_during(strike)

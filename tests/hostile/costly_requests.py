@@ -419,6 +419,45 @@ def events_that_watchers_may_not_see(arena):
     check(events == 200, f"a watcher got {events} events instead of 200")
 
 
+def change_watched_znodes(arena, top, watched_by):
+    """One multi changes 10,000 znodes below `top`. Each of 300 clients has a one-shot watch on the znodes that
+    `watched_by(client_number, paths)` selects."""
+    client = arena.client()
+    fill(client, top, 10_000)
+    paths = [f"{top}/{number}" for number in range(10_000)]
+    body = multi_body([(Op.SET_DATA, set_data_body(path, b"", -1)) for path in paths])
+    listed = [string(path) for path in paths]
+    selections = [watched_by(number, listed) for number in range(300)]
+    watchers = []
+
+    def set_watches():
+        # Use new connections, because this script would need seconds to read all events of the previous round.
+        while watchers:
+            watchers.pop().socket.close(reset=True)
+        zxid = client.ask(Op.SET_DATA, set_data_body(top, b"", -1))[0]
+        for selection in selections:
+            watchers.append(arena.client())
+            watchers[-1].ask(Op.SET_WATCHES, i64(zxid) + i32(len(selection)) + b"".join(selection) + i32(0) + i32(0))
+    arena.check_latency(lambda: check(client.ask(Op.MULTI, body)[1] == OK, "the multi failed"), rounds=2, prepare=set_watches)
+    watchers[-1].get(top)
+    events, expected = watchers[-1].events, len(selections[-1])
+    check(events == expected, f"{events} of {expected} events came before the response")
+    for watcher in watchers:
+        watcher.socket.close(reset=True)
+
+
+@attack(Standalone)
+def many_watches_of_the_same_watchers(arena):
+    """300 clients each watch all 10,000 znodes that one multi changes: three million one-shot watches delay nobody."""
+    change_watched_znodes(arena, "/same", lambda number, paths: paths)
+
+
+@attack(Standalone)
+def many_watches_of_different_watchers(arena):
+    """One multi fires three million one-shot watches, and neighboring znodes never have the same watchers: nobody waits."""
+    change_watched_znodes(arena, "/varied", lambda number, paths: [path for at, path in enumerate(paths) if at % 300 != number])
+
+
 # --- multis and paths ----------------------------------------------------------------------------------
 
 @attack(Standalone)
