@@ -32,8 +32,8 @@ pub struct HistoryOptions {
 
 impl Default for HistoryOptions {
     fn default() -> Self {
-        // The count limit is high so that the byte limit nearly always applies first: 100,000 small records are only a
-        // second of writes. Each record costs 40 bytes of memory in addition to its data.
+        // The byte limit should nearly always apply before the count limit. So the count is high: a busy server writes
+        // 100,000 small records per second. Each record costs 40 bytes of memory in addition to its data.
         Self { bytes_max: 64 << 20, count_max: 500_000, count_min: 500, piece_bytes: 4 << 20 }
     }
 }

@@ -14,11 +14,11 @@
 //!
 //! # Persist before sending
 //!
-//! | promise | is made only after |
+//! | step | happens only after |
 //! |---|---|
 //! | LEADERINFO (leader) | acceptedEpoch is saved |
-//! | the leader's own vote in NEWLEADER's quorum | currentEpoch is saved |
-//! | the leader's own ack of a proposal | the proposal is durable in the leader's log (reported with `durable`) |
+//! | the leader counts itself in the quorum for NEWLEADER | currentEpoch is saved |
+//! | the leader's own ACK of a proposal | the proposal is durable in the leader's log (reported with `durable`) |
 //! | ACKEPOCH (learner) | acceptedEpoch is saved |
 //! | ACK of NEWLEADER (learner) | its history is durable, *then* currentEpoch is saved (ZOOKEEPER-4646, 4643, 3911) |
 //! | ACK of a proposal (learner) | the proposal is durable in its log, and NEWLEADER is acknowledged (ZOOKEEPER-4685) |
@@ -35,10 +35,10 @@
 //! - The tree keeps every record that a `Commit` applied. If a later `Truncate` removes such a record, the caller
 //!   rebuilds the tree from disk.
 //!
-//! Records arrive in order. So a log that has a record of some epoch also has that epoch's *initial history*: all the
-//! records that its leader started with. The epoch of the last record may therefore safely exceed the saved
-//! currentEpoch, and both state machines use the greater of the two. The opposite case, a currentEpoch ahead of the
-//! history (ZOOKEEPER-4643), cannot occur.
+//! Both state machines raise currentEpoch to the epoch of the last record in the log, if the saved value is lower. This
+//! is safe because records arrive in order. A log that has a record of some epoch also has that epoch's *initial
+//! history*: all the records that the epoch's leader started with. The opposite case, a currentEpoch that is ahead of
+//! the history (ZOOKEEPER-4643), cannot occur.
 //!
 //! # Modules
 //!
@@ -58,8 +58,9 @@
 //!   predecessor's pending reconfiguration with NEWLEADER.
 //! - A learner first sees a configuration in its proposal ([`LearnerAction::ConfigurationSeen`]). COMMITANDACTIVATE or
 //!   INFORMANDACTIVATE activates it, and UPTODATE activates the one in NEWLEADER
-//!   ([`LearnerAction::ConfigurationActivated`]). UPTODATE does not activate an uncommitted configuration of this term.
-//!   Our leader never puts one in NEWLEADER. If an Apache leader does, the learner waits for the commit.
+//!   ([`LearnerAction::ConfigurationActivated`]). An Apache leader's NEWLEADER can carry a configuration that was
+//!   proposed in the current term and is still uncommitted. The learner activates such a configuration at its commit,
+//!   not at UPTODATE. Our leader never sends one in NEWLEADER.
 
 mod history;
 mod leader;
@@ -116,8 +117,8 @@ fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
 pub enum Strangers {
     /// The leader rejects them.
     Refused,
-    /// They may follow, which a server must do before a reconfiguration adds it. The leader does not trust their
-    /// reports about their clients.
+    /// They may follow, because a new server must follow the leader before a reconfiguration can add it. The leader
+    /// does not trust what they report about their clients.
     Joining,
     /// They follow, and the leader trusts them almost like members.
     Accepted,
@@ -156,8 +157,9 @@ pub struct Options {
     /// reconnecting to the same leader after a [`LearnerAction::Abandon`] that asks for it. Such a learner does not
     /// count towards the quorum that establishes an epoch, so the leader must already have that quorum.
     pub want_snapshot: bool,
-    /// For a leader: the longest record in a DIFF. Longer ones, which only earlier releases wrote, force a snapshot
-    /// because Apache's learners reject them.
+    /// For a leader: the maximum size of a record in a DIFF, in bytes. If a learner needs a larger record, the leader
+    /// sends a snapshot instead, because Apache's learners reject such records. Only earlier releases of this server
+    /// wrote them.
     pub record_bytes_max: usize,
     /// For a learner: the leader's epoch as reported by a quorum of other members, or 0 if no quorum reported it.
     /// Without such a report, the learner accepts only an epoch within [`Epoch::LEAP_MAX`] of its own accepted epoch.
@@ -212,8 +214,10 @@ impl Options {
 
     /// The length of the read lease, one and a half ticks. A member answers reads for this long after its state was
     /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
-    /// causing a gap. A learner's lease ends at most a quarter tick after its leader's. The sum is below two ticks,
-    /// which is the longest time for which a client may get answers after its session has ended.
+    /// causing a gap.
+    ///
+    /// A client may get answers for at most two ticks after its session has ended. The lease stays within that limit: a
+    /// learner's lease ends at most a quarter tick after its leader's, which gives 1.75 ticks in total.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }
@@ -253,11 +257,13 @@ impl Options {
         })
     }
 
-    /// The greater of `epoch` and the epoch in the newest configuration's version (a version is a zxid). The
-    /// configuration's epoch can be greater if the data was wiped or restored but the configuration files were kept. A
-    /// leader with a lower epoch would give every reconfiguration an older version than the present one, and members
-    /// would ignore those reconfigurations. A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from
-    /// this ensemble, and is ignored.
+    /// The greater of `epoch` and the epoch in the newest configuration's version (a version is a zxid). The leader
+    /// chooses its epoch above the result. Otherwise its reconfigurations could get lower versions than the present
+    /// configuration, and members would ignore them.
+    ///
+    /// The configuration's epoch can be the greater one if the data was wiped or restored but the configuration files
+    /// were kept. A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is
+    /// ignored.
     fn epoch_of_configuration(&self, epoch: Epoch) -> Epoch {
         let made_in = Zxid(self.newest().version.max(0)).epoch();
         if made_in.is_in_reach_of(epoch) { made_in.max(epoch) } else { epoch }

@@ -12,7 +12,8 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, withheld};
 use crate::zab::follows;
 
-/// Maximum number of moved sessions in one ping. Any others are sent when the learner next reports activity for them.
+/// Maximum number of moved sessions in one ping. A ping lists the sessions that have moved from the learner to another
+/// server. A session that does not fit is listed after the learner next reports activity for it.
 const MOVED_MAX: usize = 4096;
 
 /// An uncommitted proposal.
@@ -97,8 +98,8 @@ impl Leader {
         self.acks_changed = true;
     }
 
-    /// Records the ACK of a proposal. Ignores ACKs for the start of an epoch (the second ACK of synchronization),
-    /// duplicates, and ACKs for zxids never proposed.
+    /// Records the ACK of a proposal. Ignores duplicates, ACKs for zxids that were never proposed, and the ACK of
+    /// UPTODATE, whose zxid is the start of the epoch.
     pub(super) fn ack(&mut self, id: LinkId, zxid: Zxid) {
         let Some(link) = self.links.get_mut(&id) else { return };
         if zxid.counter() == 0 || zxid > self.last_proposed || zxid <= link.acked {
@@ -142,9 +143,9 @@ impl Leader {
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
         {
             self.outstanding_bytes -= record.len();
-            // A quorum's ACK of this proposal proves that this server still leads, so all earlier syncs can be
-            // answered. They must be answered before the COMMIT: an Apache learner expects responses in request order,
-            // and otherwise stops answering all its clients.
+            // A quorum's ACK of this proposal proves that this server still leads, so the syncs that came before it can
+            // be answered. Answer them before the COMMIT. An Apache learner expects responses in request order, and
+            // stops answering all its clients if the order is wrong.
             self.answer_syncs_while(|sync| sync.after < zxid);
             let activates = designated.filter(|_| zxid == through);
             for (id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {
@@ -262,9 +263,9 @@ impl Leader {
         }
     }
 
-    /// Answers [`LeaderAction::Revalidate`] for a live session that this learner is not allowed to own. An Apache
-    /// learner gets no answer, because the only rejection that it understands is "expired", which would end the session
-    /// for the client. Without an answer, the client tries another server.
+    /// Rejects a [`LeaderAction::Revalidate`] for a live session that this learner is not allowed to own. The rejection
+    /// is sent in a ping, and Apache's learners ignore it. That is intended: the only rejection that they understand is
+    /// "expired", which would end the session for the client. A client that gets no answer tries another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };

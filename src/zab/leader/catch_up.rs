@@ -10,12 +10,13 @@
 //! receive nothing until they finish. Apache's learners send nothing before NEWLEADER, so they receive the rest at
 //! once.
 //!
-//! Between NEWLEADER and its ACK, a learner saves its state, and an Apache learner installs its snapshot. For members,
-//! the leader queues live traffic in memory during that time. A non-member is paused: the leader sends it nothing until
-//! the ACK arrives. The leader then sends the transactions committed since, in pieces, followed by UPTODATE and live
-//! traffic. The learner sees the same packet order as under heavy write load. The activation of a reconfiguration is
-//! the one packet that cannot be sent later. So when a reconfiguration is activated, the leader closes the paused links
-//! ([`Leader::close_paused`]).
+//! Between NEWLEADER and its ACK, a learner saves its state, and an Apache learner installs its snapshot. For a member,
+//! the leader queues live traffic in memory during that time. An untrusted non-member is *paused* instead: the leader
+//! sends it nothing until the ACK arrives. The leader then sends the transactions committed during the pause, in
+//! pieces, followed by UPTODATE and live traffic. To the learner, this packet order looks like heavy write load.
+//!
+//! A pause must not span the activation of a reconfiguration, because the activation packet cannot be sent later. So at
+//! an activation, the leader closes the links of paused learners ([`Leader::close_paused`]).
 //!
 //! A learner that receives records more slowly than clients write them never catches up. For such a learner the leader
 //! holds one piece of records in memory. It also keeps the log segments that the learner still needs
@@ -44,10 +45,12 @@ impl Leader {
         self.catch_up(id, history);
     }
 
-    /// A synchronizing learner reports that it is alive, and whether it is still installing the snapshot.
+    /// Handles a keep-alive ping from a synchronizing learner. The ping also shows whether the learner is still
+    /// installing the snapshot.
     ///
-    /// The report extends the learner's deadline only after the whole snapshot has been sent. Otherwise a peer that
-    /// reads nothing could keep its link open, and a version of the tree in memory, indefinitely.
+    /// The ping extends the learner's deadline only after the whole snapshot has been sent. Otherwise a peer could send
+    /// pings but never read. Its link would stay open forever, and the snapshot's version of the tree would stay in
+    /// memory.
     pub(super) fn sign_of_life(&mut self, now: Instant, id: LinkId, sign: &QuorumPacket, history: &History) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.is_installing = sign.zxid == INSTALLING;
@@ -182,7 +185,7 @@ impl Leader {
     /// Checks that there is no gap between the history and the uncommitted proposals.
     pub(super) fn assert_is_committed(&self, history: &History) {
         let expected = if self.committed.counter() == 0 { self.summary.last } else { self.committed };
-        // Compare `last_record`, because `last_processed` may be the start of an earlier epoch without proposals.
+        // Not `last_processed`: it can be the start of an epoch that had no proposals, and that zxid is not a record.
         assert!(
             history.last_record() == expected,
             "the tree is at {} while the leader committed {}: every Commit is carried out before the next packet",

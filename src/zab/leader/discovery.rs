@@ -60,7 +60,7 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            // A member with another ensemble's data does not wait here: it gets LEADERINFO, and then refuses to join.
+            // A member with another ensemble's data is not kept waiting. It gets LEADERINFO below, and refuses to join.
             && !info.history.contradicts(self.options.history)
         {
             Self::check_leap(server, accepted, self.epoch)?;
@@ -105,8 +105,8 @@ impl Leader {
     /// Apache server or an earlier release was leader. If the leader generated a new id instead, that member would have
     /// to fetch a full snapshot.
     ///
-    /// There is one exception: an id whose history began with an empty tree or with a restore is not adopted. The
-    /// leader's own data may be older than that history and unrelated to it.
+    /// The leader does not adopt the id of a history that began with an empty tree or with a restore. The leader's own
+    /// data may be older than that history and unrelated to it.
     fn take_name(&mut self, told: HistoryId) {
         let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN) && !told.is_restored();
         if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
@@ -194,10 +194,12 @@ impl Leader {
     }
 
     /// Whether a quorum has promised the epoch, and the leader has every record that an earlier quorum may have
-    /// acknowledged. Normally a server counts only if it is not ahead of the leader. The exception is a server that the
-    /// quorum of the proposed configuration needs: it counts despite its longer history, and its extra records are
-    /// truncated. The committed configuration has no such exception, because a voter with a longer history can become
-    /// leader itself.
+    /// acknowledged.
+    ///
+    /// Normally a server counts towards this quorum only if its history is not longer than the leader's. A server with
+    /// a longer history can count if it is needed for a quorum of the proposed configuration. Its extra records are
+    /// then truncated. The quorum of the committed configuration must consist of servers that are not ahead of the
+    /// leader, because a voter with a longer history can become leader itself.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -206,13 +208,13 @@ impl Leader {
         self.has_quorum(&self.electing) || may_overrule && self.has_quorum(self.electing.union(&self.ahead))
     }
 
-    /// Whether this leader's log lacks the record of the proposed reconfiguration, although the leader's current epoch
-    /// is the epoch of that record.
+    /// Whether a reconfiguration was proposed in this leader's current epoch, but this leader's log ends before the
+    /// reconfiguration's record.
     ///
-    /// If so, the leader may truncate the longer histories of the servers that the reconfiguration adds. This requires
-    /// a quorum of the committed configuration whose servers are not ahead of this leader. Such a quorum has
-    /// acknowledged neither the reconfiguration record nor a later leader. So the reconfiguration never took effect,
-    /// and the added servers cannot have committed anything on their own.
+    /// If so, the leader may truncate the longer histories of the servers that the reconfiguration adds. There is one
+    /// more condition, which the caller checks: the servers that are not ahead of this leader must be a quorum of the
+    /// committed configuration. No server in that quorum has acknowledged the reconfiguration record or a later leader.
+    /// So the reconfiguration never took effect, and the added servers cannot have committed anything on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version
@@ -238,8 +240,8 @@ impl Leader {
     /// Handles the first packet after NEWLEADER, normally its ACK.
     ///
     /// Apache 3.8 learners log records while they acknowledge NEWLEADER, so the ACK of a proposal may arrive first
-    /// (ZOOKEEPER-4685). That is neither the ACK of NEWLEADER nor an error. It is recorded, and counts once NEWLEADER
-    /// is acknowledged.
+    /// (ZOOKEEPER-4685). Such an early ACK is not an error. The leader records it and keeps waiting for the ACK of
+    /// NEWLEADER. Only then does the early ACK count towards a commit.
     pub(super) fn first_ack(
         &mut self,
         now: Instant,

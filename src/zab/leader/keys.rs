@@ -12,8 +12,8 @@ use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
 /// How long a server without key support must wait to join after the session password key is withdrawn. The delay lets
-/// clients reconnect and get passwords that this server can check. The Java client waits up to a second before it
-/// reconnects.
+/// clients reconnect and get passwords that the joining server can check. The Java client waits up to a second before
+/// it reconnects.
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// The leader's view of the session password key.

@@ -9,8 +9,8 @@ use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
 use crate::wire::session_key::KeyUse;
 use crate::zab::QUESTIONS_MAX;
 
-/// Maximum unanswered pings per learner. At the limit no more are sent, and the learner's other packets decide whether
-/// it is alive.
+/// Maximum number of unanswered pings per learner. At the limit, the leader stops pinging that learner, and relies on
+/// its other packets to tell whether it is alive.
 const PINGS_MAX: usize = 1024;
 
 /// Handshake progress. The `zab` module documentation lists what each step waits for.
@@ -18,11 +18,12 @@ const PINGS_MAX: usize = 1024;
 pub(super) enum Handshake {
     /// Waiting for the first packet, FOLLOWERINFO or OBSERVERINFO.
     Greeting,
-    /// The learner has sent its id. The epoch is not yet chosen and saved, or the learner has accepted a later one.
+    /// The learner has sent its id and waits for LEADERINFO. Either the leader has not yet chosen and saved its epoch,
+    /// or the learner has already accepted a later epoch and cannot join.
     AwaitEpoch,
     /// LEADERINFO was sent.
     AwaitAckEpoch,
-    /// ACKEPOCH was received, but not yet from a quorum.
+    /// This learner has sent ACKEPOCH. The leader still waits for ACKEPOCH from a quorum.
     AwaitEpochQuorum,
     /// Sending the committed history at the pace of the connection, without live traffic.
     CatchingUp,
@@ -32,7 +33,7 @@ pub(super) enum Handshake {
     Resuming,
     /// History and NEWLEADER were sent. The learner does not count towards commits yet.
     AwaitNewLeaderAck,
-    /// NEWLEADER was acknowledged, but not yet by a quorum.
+    /// This learner has acknowledged NEWLEADER. The leader still waits for that ACK from a quorum.
     AwaitStart,
     /// UPTODATE was sent.
     Serving,
@@ -57,7 +58,8 @@ pub(super) struct Link {
     pub(super) peer_last: Zxid,
     /// During catch-up: the last committed record queued for sending.
     pub(super) sent: Zxid,
-    /// During catch-up: the last committed record known to be sent. Later ones may still have to be read from the log.
+    /// During catch-up: the last committed record that is known to have left the send queue. The leader keeps its log
+    /// after this zxid, because it may still have to read those records for the learner.
     pub(super) taken: Zxid,
     /// During catch-up: whether the leader is holding back the next piece although the send queue is empty. It waits
     /// for the learner to install its snapshot, or for the records to become durable in this server's log.
@@ -71,7 +73,8 @@ pub(super) struct Link {
     /// All proposals on this link up to this zxid are durable on the learner.
     pub(super) acked: Zxid,
     pub(super) lag: Lag,
-    /// Unanswered pings in order, each with its round and the total bytes proposed before it.
+    /// Unanswered pings, oldest first. Each entry holds the ping's round number, and the leader's `proposed_bytes` at
+    /// the time of the ping.
     pub(super) pings: VecDeque<(u64, u64)>,
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
@@ -167,8 +170,9 @@ impl Link {
     }
 }
 
-/// Detects an overdue ACK (Apache's `SyncLimitCheck`). It is enough to remember the send times of two unacknowledged
-/// proposals: an old one and the newest.
+/// Detects that a learner's ACK is overdue (Apache's `SyncLimitCheck`). It keeps the send times of only two
+/// unacknowledged proposals: the one that is being timed, and the newest. When the timed proposal is acknowledged, the
+/// newest takes its place.
 #[derive(Debug)]
 pub(super) struct Lag {
     oldest: Option<(Zxid, Instant)>,

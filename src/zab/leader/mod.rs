@@ -16,10 +16,11 @@
 //! safe. A member that keeps reporting higher epochs causes at most one election per initLimit. A non-member causes
 //! none.
 //!
-//! A leader can establish its epoch even if its quorum needs a member with a longer history. The case arises when a
-//! proposed configuration adds that member. The member cannot become leader itself, because the voters do not know it
-//! yet (seed 1250 of the simulator). The leader proceeds only if every possible quorum contains a server that is not
-//! ahead of the leader. Then no quorum can have acknowledged the member's extra records, so truncating them is safe.
+//! A leader can establish its epoch even if its quorum needs a member whose history is longer than the leader's. This
+//! case arises when a proposed configuration adds that member (seed 1250 of the simulator). The member cannot become
+//! leader itself, because the voters do not know it yet. The leader first checks that every possible quorum contains a
+//! server that is not ahead of the leader. Such a server lacks the member's extra records. So no quorum can have
+//! acknowledged those records, and truncating them is safe.
 //!
 //! A SYNC is answered only after a quorum has answered a ping sent after it. So a leader that was replaced without
 //! noticing answers no SYNC, and a read after a sync is linearizable.
@@ -97,9 +98,9 @@ pub enum LeaderAction {
         /// The snapshot's zxid.
         zxid: Zxid,
     },
-    /// Send the committed records after `after` up to `through` from the log, each as PROPOSAL and COMMIT, in order
-    /// with everything else on this link. They are durable. If they cannot be read, close the link and call
-    /// [`Leader::link_closed`].
+    /// Send the committed records from the log, starting with the one that follows `after` and ending with `through`.
+    /// They are already durable. Send each as PROPOSAL and COMMIT, in order with everything else on this link. If the
+    /// records cannot be read, close the link and call [`Leader::link_closed`].
     SendLog {
         /// The learner's connection.
         link: LinkId,
@@ -130,10 +131,11 @@ pub enum LeaderAction {
         /// The last committed zxid.
         through: Zxid,
     },
-    /// This configuration is now active. Its reconfiguration is the last record of the preceding `Commit`. If this
-    /// action comes before `Established`, an earlier term proposed the configuration instead. If `designated` is
-    /// another server, this leader commits nothing more. Its term then ends when all learners have left, or after
-    /// syncLimit.
+    /// This configuration is now active. Normally its reconfiguration record is the last record of the preceding
+    /// `Commit`. The action can also come before `Established`, for a configuration that an earlier term proposed.
+    ///
+    /// If `designated` is another server, this leader commits nothing more. Its term then ends when all learners have
+    /// left, or after syncLimit.
     Activate {
         /// The new configuration.
         membership: Arc<Membership>,
@@ -567,8 +569,8 @@ impl Leader {
                 return self.retire_if_overdue();
             }
             let mut alive = vec![self.options.my_id];
-            // Observers acknowledge no proposals, so they do not count, even if a proposed configuration makes them
-            // voters. They do count for the first `syncLimit` ticks, so that new voters can reconnect as followers.
+            // Observers send no ACKs for proposals, so they do not count, even if a proposed configuration gives them a
+            // vote. The term's first `syncLimit` ticks are an exception, to give them time to reconnect as followers.
             let is_starting = self.tick <= u64::from(self.options.sync_limit);
             let alive_links = self
                 .links
@@ -586,8 +588,9 @@ impl Leader {
         self.ping_all();
     }
 
-    /// Returns the next action without counting ACKs. Use it between packets that arrived together: each packet then
-    /// sees the effects of the previous one, and the ACKs are counted only once.
+    /// Like `poll`, but does not count new ACKs towards commits. Use it between packets that arrived together, and call
+    /// `poll` after the last one. Each packet then sees the effects of the previous one, but the ACKs are counted only
+    /// once.
     pub fn poll_between(&mut self) -> Option<LeaderAction> {
         self.actions.pop_front()
     }

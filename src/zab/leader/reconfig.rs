@@ -42,16 +42,18 @@ impl Leader {
 
     /// The servers that would acknowledge a proposal now: this server and the live followers (`isQuorumSynced`).
     /// Observers do not count, even if they are about to become voters, because they do not acknowledge proposals yet.
-    /// A follower that may have lost acknowledged writes does not count either. A quorum that needs such a follower
-    /// could not establish an epoch (seed 16936 of the simulator).
+    ///
+    /// A follower that may have lost acknowledged writes does not count either. A new leader may not count such a
+    /// follower when it establishes its epoch, so a quorum that depends on it could not start a term (seed 16936 of the
+    /// simulator).
     pub fn synced(&self) -> impl Iterator<Item = ServerId> {
         let is_alive = |link: &&Link| self.tick <= link.alive_until_tick;
         let followers = self.links.values().filter(|link| link.is_following() && link.is_proven).filter(is_alive);
         followers.map(|link| link.server).chain([self.options.my_id])
     }
 
-    /// If the configuration has no version, sets its version to the first zxid of this epoch. It then takes precedence
-    /// over the initial configurations of joining servers (ZOOKEEPER-1783).
+    /// If the configuration has no version, sets its version to the first zxid of this epoch. With that version, the
+    /// configuration takes precedence over the initial configurations of joining servers (ZOOKEEPER-1783).
     pub(super) fn name_first_configuration(&mut self) {
         if self.options.reconfig_enabled && self.options.newest().version == 0 {
             let mut established = Membership::clone(&self.options.membership);
@@ -96,11 +98,12 @@ impl Leader {
         }
     }
 
-    /// Sets whether this server is still saving a configuration. This affects how a `sync` is answered, because a
-    /// learner may use a `sync` to ask whether a quorum has saved a reconfiguration. Normally the leader answers a
-    /// `sync` after a ping round. But a ping round always counts the leader as part of the quorum, which is wrong while
-    /// the leader is still saving. So during that time, a `sync` is answered only after a quorum has logged a later
-    /// proposal.
+    /// Sets whether this server is still saving a configuration. During that time, a `sync` is answered only after a
+    /// quorum has logged a later proposal. The usual ping round is not enough.
+    ///
+    /// The reason is that a learner may use a `sync` to ask whether a quorum has saved a reconfiguration. A ping round
+    /// always counts the leader as part of the quorum. So the round could report success although the leader has not
+    /// saved the configuration yet.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
@@ -128,8 +131,8 @@ impl Leader {
     }
 
     /// Chooses the leader for the newest configuration. This server stays leader if it is still a voter at the same
-    /// address. Otherwise the voter with the highest ACK wins, provided it has acknowledged `through`. If there is
-    /// none, this server stays leader and must move to its new address.
+    /// address. Otherwise the voter that has acknowledged the highest zxid is chosen, provided that this zxid is at
+    /// least `through`. If no voter qualifies, this server stays leader and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
         let (present, newest) = (&self.options.membership, self.options.newest());
         let my_id = self.options.my_id;

@@ -13,7 +13,8 @@ use crate::zab::Strangers;
 /// Maximum number of connected strangers. No real ensemble adds more servers at once.
 const STRANGERS_MAX: usize = 32;
 
-/// How much a leader depends on a learner.
+/// How much a leader depends on a learner. The caller limits send queues and snapshot transfers by rank, so that less
+/// important learners cannot crowd out voters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LearnerRank {
     /// The leader may need this learner for a quorum.
@@ -30,7 +31,7 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // A stranger in this stage has its snapshot and would time out if kept waiting, so rank it as an observer.
+            // A resuming stranger has its snapshot and would time out if kept waiting. Give it an observer's priority.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }

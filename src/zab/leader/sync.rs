@@ -1,10 +1,13 @@
 //! Chooses between DIFF, TRUNC and SNAP with a pure function (Apache's `LearnerHandler.syncFollower`), and sends the
 //! packets.
 //!
-//! A DIFF is possible only if the leader can find the learner's last zxid in its own history, the in-memory ring of
-//! committed records. The zxid must be the leader's own last zxid, the ring's base, a record in the ring, or the start
-//! of an epoch within the ring (where no transaction can be missing). If the learner's log ends with records that the
-//! leader does not have, they are truncated. Every other case needs a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
+//! A DIFF is possible only if the leader can find the learner's last zxid in its history, the in-memory ring of
+//! committed records. The leader finds the zxid if it equals the leader's own last zxid, a record in the ring, or the
+//! zxid just before the ring's first record. The start of an epoch within the ring also qualifies, because no
+//! transaction can be missing there.
+//!
+//! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. Every other case needs
+//! a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
 
 use bytes::Bytes;
 
@@ -66,18 +69,18 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
 impl Leader {
     /// Starts sending the history. [`Leader::catch_up`] continues.
     ///
-    /// Order on the wire: DIFF, TRUNC or SNAP with its body; committed records, each with its COMMIT; NEWLEADER
-    /// (ZOOKEEPER-3104); uncommitted proposals (to followers only); live traffic. The caller keeps the order of `Send`,
-    /// `SendSnapshot` and `SendLog`.
+    /// The learner receives, in this order: DIFF, TRUNC or SNAP with its body; committed records, each with its COMMIT;
+    /// NEWLEADER (ZOOKEEPER-3104); uncommitted proposals (followers only); live traffic. To preserve this order, the
+    /// caller must send the data of the `Send`, `SendSnapshot` and `SendLog` actions in the order of those actions.
     ///
     /// Apache's leader sends uncommitted proposals before NEWLEADER. This one sends them after it, for two reasons:
     /// - Apache's learners before 3.9.3 drop uncommitted proposals at NEWLEADER. If the COMMIT arrives before UPTODATE,
     ///   they abort synchronization with an incomplete tree, and may later lead with it (ZOOKEEPER-4394,
     ///   ZOOKEEPER-4712). With 3.8.0 we saw this lose acknowledged writes.
-    /// - While a reconfiguration of this term is uncommitted, NEWLEADER carries the active configuration, and the
-    ///   reconfiguration must follow it. NEWLEADER cannot carry the proposed configuration, because the learner would
-    ///   activate it at UPTODATE (seed 1319 of the simulator). The proposal cannot come first either, because the
-    ///   learner keeps whichever configuration arrives last as its last seen configuration.
+    /// - While a reconfiguration of this term is uncommitted, NEWLEADER must carry the active configuration. If it
+    ///   carried the proposed one, the learner would activate that at UPTODATE (seed 1319 of the simulator). The
+    ///   learner keeps whichever configuration arrives last as its last seen configuration. So the reconfiguration's
+    ///   proposal must come after NEWLEADER, or the active configuration would overwrite the proposed one.
     pub(super) fn synchronize(&mut self, now: Instant, id: LinkId, history: &History) {
         self.assert_is_committed(history);
         let last_processed = history.last_processed();
@@ -134,7 +137,8 @@ mod tests {
         SyncPlan::Trunc { to }
     }
 
-    /// Base (1,2); records (1,3) (1,4) (2,1) (2,2) (4,1).
+    /// A history whose base is zxid (1,2), written as (epoch, counter). Its records are (1,3), (1,4), (2,1), (2,2) and
+    /// (4,1).
     fn ring() -> History {
         let records = [zxid(1, 3), zxid(1, 4), zxid(2, 1), zxid(2, 2), zxid(4, 1)];
         History::recovered(HistoryOptions::default(), zxid(1, 2), records.into_iter().map(|zxid| (zxid, Bytes::new())))
@@ -175,8 +179,8 @@ mod tests {
         assert_eq!(plan(&ring, zxid(6, 0), false), diff(zxid(6, 0), zxid(6, 0)));
         assert_eq!(plan(&ring, max, false), diff(max, max));
         assert_eq!(plan(&ring, zxid(4, 2), false), trunc(max));
-        // A DIFF would be safe here, because no record lies between the last record and the leader's zxid. The leader
-        // sends a snapshot only because Apache does.
+        // The learner is at (5,0), and no record lies between the leader's last record (4,1) and its zxid (6,0). So a
+        // DIFF would be safe. The leader sends a snapshot only because Apache does.
         assert_eq!(plan(&ring, zxid(5, 0), false), SyncPlan::Snap);
     }
 

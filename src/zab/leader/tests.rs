@@ -243,9 +243,10 @@ fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
     }
 }
 
-/// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration, so they may have committed
-/// records without this leader. That is possible only if a quorum of the old configuration has acknowledged the
-/// reconfiguration or a later leader. Otherwise this leader may truncate their longer histories.
+/// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration, and their logs are longer
+/// than the leader's. They may have committed the extra records without this leader. But they could do so only after a
+/// quorum of the old configuration had acknowledged the reconfiguration or a later leader. So the leader may truncate
+/// their logs only if it knows that this never happened.
 #[test]
 fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -268,8 +269,9 @@ fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal()
     }
 }
 
-/// Every quorum of four voters includes server 1 or server 2. Even so, these two must not establish a leader that
-/// truncates another voter's longer history, because they may not know the newest configuration.
+/// With four voters, every quorum includes server 1 (the leader) or server 2. So it may seem safe to truncate the
+/// records that only server 3 has. But servers 1 and 2 are not a quorum, and may not know the newest configuration. The
+/// leader must therefore keep waiting.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -314,8 +316,8 @@ fn after_the_epochs_quorum_even_a_longer_tail_may_join_and_is_cut() {
     assert_eq!(caused[0], sent(B, packet(PacketType::TRUNC, zxid(4, 7))));
 }
 
-/// ZOOKEEPER-335, ZOOKEEPER-1081: the leader's own vote for the new epoch's history counts only after it has saved that
-/// epoch.
+/// ZOOKEEPER-335, ZOOKEEPER-1081: the leader counts itself in the quorum for NEWLEADER only after it has saved the new
+/// epoch as its currentEpoch.
 #[test]
 fn zk4643_zk335_zk1081_the_leaders_own_vote_waits_for_its_current_epoch() {
     let mut leader = synchronizing();
@@ -411,7 +413,7 @@ fn a_proposal_is_committed_when_a_quorum_has_it_and_all_before_it() {
         actions(&mut leader),
         [sent(A, packet(PacketType::COMMIT, first)), LeaderAction::Commit { through: first }]
     );
-    // The leader ignores the second ACK of the synchronization, and ACKs for committed or never proposed zxids.
+    // The leader ignores the ACK of UPTODATE (`START`), and ACKs for zxids that are committed or were never proposed.
     for zxid in [START, first, zxid(5, 3), zxid(9, 1), zxid(4, 7)] {
         assert_eq!(feed(&mut leader, A, ack(zxid)), [], "{zxid}");
     }
@@ -525,8 +527,9 @@ fn every_wait_for_a_quorum_is_bounded() {
     assert!(is_closed(&actions(&mut leader), B, "Greeting"));
 }
 
-/// If no voter connects, the votes that elected the leader may be stale. So the leader starts a new election sooner
-/// than Apache's leader would. Each further attempt waits longer.
+/// If no voter connects, the votes that elected the leader may be stale. So the leader steps down after
+/// `epoch_patience_ms`, whereas Apache's leader waits for initLimit.
+/// The caller lengthens that timeout for each further attempt.
 #[test]
 fn a_leader_to_whom_nobody_comes_is_impatient() {
     let impatient = |epoch_patience_ms| {
@@ -583,7 +586,8 @@ fn nor_is_the_quorum_that_may_need_it() {
     }
 }
 
-/// Only one member has promised a later epoch, to a leader that then failed (simulator seed 17375).
+/// Simulator seed 17375: a single member has promised a later epoch to another leader, which then failed. That member
+/// cannot join this leader. So this leader steps down after initLimit, and the next one chooses a higher epoch.
 #[test]
 fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
     let init = Duration::from_secs(20);
@@ -608,7 +612,7 @@ fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
         let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(8)), current: None };
         assert_eq!(feed(&mut next, A, follower_info(2, 5)), [save]);
     }
-    // The leader stays if that member has disconnected. If it returns after initLimit, the leader steps down at once.
+    // The leader does not step down while that member is disconnected, but does if it returns after initLimit.
     let mut leader = established();
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 7));
@@ -746,7 +750,7 @@ fn requests_touches_and_revalidations_go_up_and_answers_down() {
     assert!(is_closed(&feed(&mut leader, A, broken), A, "REQUEST"));
 }
 
-/// A client of the learner requests a sync, after all proposals.
+/// Sends the leader a sync from a client of the learner on `link`. The sync waits for all proposals so far.
 fn ask_sync(leader: &mut Leader, link: LinkId) -> Vec<LeaderAction> {
     leader.sync_request(Some(link), leader.last_proposed());
     actions(leader)
@@ -763,7 +767,7 @@ fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earl
     leader.propose(NOW, later, Bytes::new(), true);
     leader.durable(later);
     actions(&mut leader);
-    // No ping has been answered, but a quorum's ACK of a later proposal also confirms the leader.
+    // No ping was answered, but a quorum's ACK of a later proposal also proves that this server still leads.
     let caused = feed(&mut leader, A, ack(later));
     let to_a = |kind, zxid| sent(A, packet(kind, zxid));
     assert_eq!(

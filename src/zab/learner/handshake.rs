@@ -27,9 +27,10 @@ impl Learner {
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info));
     }
 
-    /// Handles LEADERINFO. The learner saves a new epoch before acknowledging it, and rejects an older epoch. If it has
-    /// already accepted this epoch, it may have promised the epoch to another leader. It then acknowledges the epoch,
-    /// but asks this leader not to count it towards the quorum.
+    /// Handles LEADERINFO. The learner saves a new epoch before acknowledging it, and rejects an older epoch.
+    ///
+    /// If the learner has accepted exactly this epoch before, it may have promised the epoch to a different leader. In
+    /// that case it still sends ACKEPOCH, but asks this leader not to count it towards the quorum.
     pub(super) fn leader_info(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
         if packet.kind != PacketType::LEADERINFO {
             let why = match packet.kind {
@@ -89,15 +90,16 @@ impl Learner {
         )))
     }
 
-    /// Whether the operator has restored either this server or its leader from a snapshot file, but not both from the
-    /// same file. This server must then not follow the leader. Following would either undo this server's restore, or
-    /// overwrite this server with restored data although the operator did not ask for that.
+    /// Whether a restore from a snapshot file is incomplete: the operator has restored this server or its leader, but
+    /// not both from the same file. This server must then not follow the leader. If this server was restored, following
+    /// would undo the restore. If the leader was restored, following would overwrite this server's data without the
+    /// operator's consent.
     pub fn awaits_restore(&self) -> bool {
         let (own, leaders) = (self.options.history, self.leaders_history);
         own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
     }
 
-    /// A server without data reports no history id.
+    /// The history id to report to the leader. A server without data reports none.
     fn told_history(&self) -> HistoryId {
         if self.last_logged > Zxid::ZERO { self.options.history } else { HistoryId::UNKNOWN }
     }
@@ -105,11 +107,14 @@ impl Learner {
     /// Whether this server's data may belong to a different history than the leader's, so that zxids cannot be
     /// compared.
     ///
-    /// Normally it is enough to compare the history ids, but there are two special cases. First, records of epoch 0
-    /// come from a standalone server, and two such servers have different records with the same zxids. Second, data
-    /// from Apache or from earlier releases has no id. Such data is treated as foreign if the leader's id shows that
-    /// its history began with an empty tree or with a restore. Such a history has had an id from its start, so every
-    /// server that shares it has the id.
+    /// Normally it is enough to compare the history ids, but there are two special cases.
+    ///
+    /// First, records of epoch 0 come from a standalone server. Two standalone servers use the same zxids for different
+    /// records, so such data is foreign unless both ids are known and equal.
+    ///
+    /// Second, data from Apache or from earlier releases has no id. Such data is foreign if the leader's id shows that
+    /// the leader's history began with an empty tree or with a restore. That history has had an id from its start, so a
+    /// server without an id cannot be part of it.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);

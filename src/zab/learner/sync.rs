@@ -23,7 +23,7 @@ impl Learner {
     /// Handles the packet that starts synchronization: DIFF, TRUNC or SNAP.
     pub(super) fn sync_plan(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
         let zxid = packet.zxid;
-        // Reject a zxid beyond the leader's epoch: with it, this server would win every later election.
+        // Reject a zxid from an epoch after the leader's. A server that adopted it would win every later election.
         if zxid < Zxid::ZERO || zxid.epoch() > self.epoch {
             return Err(Refusal::protocol(format!("{:?} of {zxid} in epoch {:#x}", packet.kind, self.epoch.0)));
         }
@@ -46,7 +46,7 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
-            // Ask for a snapshot instead: unlike TRUNC, it shows what would be lost, and the old files are kept.
+            // Request a snapshot instead. It shows which data would be lost, and installing it keeps the old files.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
@@ -156,8 +156,10 @@ impl Learner {
         }
     }
     /// Rejects a configuration whose version is implausibly high. Versions are zxids and never decrease, so no later
-    /// leader could replace such a configuration. A version whose epoch is only slightly above the leader's is
-    /// accepted, because the leader's data may have been restored without its configuration.
+    /// leader could replace such a configuration.
+    ///
+    /// The epoch in the version may still be slightly above the leader's epoch. That happens if the leader's data was
+    /// restored to an earlier state, but its configuration files were not.
     fn check_version(&self, text: &[u8]) -> Result<(), Refusal> {
         let version = Zxid(version_of(text).unwrap_or(0));
         if !self.options.reconfig_enabled || version.epoch().is_in_reach_of(self.epoch) {
@@ -174,10 +176,10 @@ impl Learner {
     /// UPTODATE, the learner would vote under a configuration that no quorum of the previous one has accepted (seed
     /// 1319 of the simulator).
     ///
-    /// The result is false if the configuration's version is from any other epoch, because the start of this term
-    /// activates such a configuration. A version from an earlier epoch was proposed in an earlier term. A version from
-    /// a later epoch means that the data was wiped but the configuration files were kept. After a wipe, an Apache
-    /// leader restarts at epoch 1, regardless of its configuration's version.
+    /// The result is false for a configuration whose version is from any other epoch, because the leader activates such
+    /// a configuration when its term starts. Usually that epoch is an earlier one, in which a previous leader proposed
+    /// the configuration. The epoch can also be a later one, if the data was wiped but the configuration files were
+    /// kept. After a wipe, an Apache leader restarts at epoch 1, regardless of its configuration's version.
     fn is_only_proposed(&self, text: &[u8]) -> bool {
         version_of(text)
             .map(Zxid)
@@ -246,7 +248,7 @@ impl Learner {
     fn log_committed(&mut self) {
         let is_behind_new_leader = self.phase == LearnerPhase::AwaitUpToDate;
         while let Some((_, record)) = self.unlogged.front().filter(|_| self.committed_count > 0) {
-            // Hold back a reconfiguration until UPTODATE has activated the earlier configuration from NEWLEADER.
+            // A reconfiguration must wait for UPTODATE, which first activates the older configuration from NEWLEADER.
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }
@@ -286,9 +288,10 @@ impl Learner {
         self.unblocked(now, LearnerPhase::AwaitUpToDate);
     }
 
-    /// Handles UPTODATE. First acknowledges it, unless this server may have lost acknowledged writes. In that case the
-    /// ACK waits until the caller has recorded that the history is complete again. Then logs the waiting proposals and
-    /// acknowledges the durable ones.
+    /// Handles UPTODATE: acknowledges the packet, logs the waiting proposals, and acknowledges those that are durable.
+    ///
+    /// If this server may have lost acknowledged writes, the ACK of UPTODATE is delayed. It is sent once the caller has
+    /// recorded that the history is complete again.
     fn up_to_date(&mut self) {
         self.owes_proof = true;
         if self.options.is_counted {

@@ -230,7 +230,7 @@ fn zk4685_no_proposal_is_acknowledged_before_new_leader() {
     learner.durable(NOW, zxid(4, 8));
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), [SAVE_CURRENT, ack(START)]);
-    // The second ACK of the synchronization also precedes the ACKs of proposals.
+    // The ACK of UPTODATE, like that of NEWLEADER, is sent before any ACK of a proposal.
     let serving = LearnerAction::Serving { epoch: EPOCH };
     assert_eq!(feed(&mut learner, [up_to_date()]), [ack(START), append(zxid(5, 1)), serving]);
     learner.durable(NOW, zxid(5, 1));
@@ -257,8 +257,8 @@ fn zk4394_uncommitted_proposals_wait_and_commits_between_new_leader_and_up_to_da
     assert_eq!(actions(&mut learner), [ack(zxid(5, 1)), ack(zxid(5, 2)), ack(zxid(5, 3))]);
 }
 
-/// All writes made during a snapshot's transfer and installation arrive between NEWLEADER and UPTODATE, without a size
-/// limit.
+/// All writes made during a snapshot's transfer and installation can arrive between NEWLEADER and UPTODATE. There is no
+/// limit on their total size, so the learner must log them instead of keeping them in memory.
 #[test]
 fn what_comes_before_up_to_date_goes_to_the_log_and_is_acknowledged_behind_it() {
     let mut learner = in_diff(false);
@@ -464,7 +464,7 @@ fn signs_of_life_go_to_a_leader_that_accepts_them_while_the_disk_works() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // Back-pressure applies only with our leader, because an Apache leader cannot leave the backlog in its log.
+        // The learner slows its reading only for our leader. An Apache leader would have to buffer the unsent records.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -536,7 +536,7 @@ fn records_prove_their_epoch() {
 #[test]
 fn an_observer_takes_informs_and_acknowledges_no_proposal() {
     let mut learner = in_diff(true);
-    // An old leader may send uncommitted records. Only its INFORM packets count.
+    // An older leader may also send uncommitted proposals. The observer logs only the records that come in an INFORM.
     let caused = feed(
         &mut learner,
         [proposal(zxid(5, 1)), proposal(zxid(5, 2)), with_record(PacketType::INFORM, zxid(5, 1)), new_leader()],

@@ -145,7 +145,8 @@ pub(in crate::zab) struct Cluster {
     next_link: u32,
     next_number: i64,
     pub(super) canonical: Vec<Txn>,
-    /// Each leader's epoch, with the length of `canonical` that it has committed.
+    /// One entry for each checked commit: the leader's epoch, and the number of records of `canonical` that this leader
+    /// had committed by then.
     pub(super) growth: Vec<(Epoch, usize)>,
     pub(in crate::zab) marks: Marks,
 }
@@ -198,7 +199,7 @@ impl Cluster {
         } else {
             Arc::clone(&self.membership)
         };
-        // Without a history id, learners would answer many truncations with a request for a snapshot.
+        // Give all servers the same history id. Otherwise learners would distrust many TRUNCs and request a snapshot.
         let options = Options { history: HistoryId::of_existing_data(0), ..Options::new(id, membership) };
         Options {
             tick_ms: TICK_MS,
@@ -493,7 +494,7 @@ impl Cluster {
             learner.request(SessionId(7), 1, OpCode::CREATE, Bytes::from_static(b"/a"), Vec::new());
             return self.carry_out(id);
         }
-        // Mostly write to the newest leader, so that the runs often include a replaced leader that is idle.
+        // Mostly write to the newest leader. A replaced leader then often stays idle, which the runs should cover.
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {

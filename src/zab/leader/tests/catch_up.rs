@@ -62,7 +62,8 @@ fn what_was_committed_meanwhile_comes_from_the_log_then_from_memory_then_live() 
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::PROPOSAL], "live");
 }
 
-/// A quorum of followers may be ahead of this server's disk.
+/// A quorum of followers can commit records before they are durable in the leader's own log. The leader must wait until
+/// they are durable before it reads them from that log for a learner.
 #[test]
 fn only_what_is_durable_is_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();

@@ -112,7 +112,7 @@ fn an_observer_that_is_to_vote_counts_where_a_term_begins() {
     assert_eq!(leader.phase(), LeaderPhase::Established);
 }
 
-/// A voter that joins as an observer opts out of the quorum.
+/// A voter that connects as an observer does not count towards the quorum that chooses the epoch.
 #[test]
 fn a_voter_that_observes_does_not_count() {
     let mut leader = Leader::new(changing(None), NOW, Epoch(4), Epoch(4), zxid(4, 7));
@@ -121,9 +121,9 @@ fn a_voter_that_observes_does_not_count() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingEpochs);
 }
 
-/// The data was wiped but the configuration files were kept. The leader must still choose an epoch above the one in the
-/// configuration's version, which is a zxid. In a lower epoch, every reconfiguration would get an older version and be
-/// ignored.
+/// The data was wiped but the configuration files were kept. A configuration's version is a zxid, so it still contains
+/// an epoch from before the wipe. The leader must choose a higher epoch. Otherwise every new configuration would get a
+/// lower version than the existing one, and would be ignored.
 #[test]
 fn the_epoch_is_beyond_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
@@ -374,7 +374,7 @@ fn who_is_synced_follows_with_a_vote_and_is_alive() {
     let mut leader = leading();
     let synced: BTreeSet<_> = leader.synced().collect();
     assert_eq!(synced, BTreeSet::from([1, 2, 3].map(ServerId)), "an observer acknowledges nothing");
-    // A follower without a vote counts, because its ACKs would count once it has a vote.
+    // Server 9 follows without a vote. It is listed, because a reconfiguration could give it one.
     join(&mut leader, LinkId(4), follower_info(9, 4), zxid(4, 7), &history());
     assert!(leader.synced().any(|server| server == ServerId(9)));
     leader.link_closed(A);
