@@ -49,7 +49,8 @@ pub struct Segment {
 pub struct Reply {
     /// The receiver.
     pub connection: ConnectionId,
-    /// How many of the segment's changes come before it.
+    /// How many of the segment's znode changes precede this response. The shard fires their watches before it sends the
+    /// response.
     pub changes_before: usize,
     /// The content.
     pub kind: ReplyKind,

@@ -4,15 +4,16 @@
 //! The caller measures memory on each tick. Because clients can write a lot between ticks, it also measures whenever
 //! another [`LOOK_AFTER_BYTES`] have been logged.
 //!
-//! The process does not shrink when znodes are deleted, but the tree reuses their memory. So the data deleted since the
-//! tree's peak size counts as free memory.
+//! The process usually keeps its memory when znodes are deleted, and the tree reuses that memory for new znodes. So if
+//! the tree is smaller than at its peak, the difference counts as free memory.
 //!
 //! A learner cannot reject committed writes. Instead, it leaves the ensemble for a while when its free memory is almost
 //! used up ([`LEAVE_PART`]). The other members continue without it.
 
 use super::core::Core;
 
-/// The reserve is the memory limit divided by this number. It is kept free for responses, batches and snapshots.
+/// The *reserve* is memory that is kept free for responses, batches and snapshots. Its size is the memory limit divided
+/// by this number, but at most `RESERVE_BYTES_MAX`.
 const RESERVE_PART: u64 = 4;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// Writes resume when the free memory is at least `reserve + reserve / RESUME_PART`.

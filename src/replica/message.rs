@@ -163,8 +163,8 @@ pub enum ToShard {
     Published(Arc<Published>),
     /// Close this connection: its session has moved, or the server no longer accepts its requests.
     Displaced(ConnectionId),
-    /// The session of this connection has moved to another server. Close the connection at the next request other than `closeSession`, as
-    /// Apache's leader does, and after a tick in any case.
+    /// The session of this connection has moved to another server. Close the connection at its next request other than
+    /// `closeSession`, as Apache's leader does. If no such request arrives, close it after one tick.
     Left(ConnectionId),
     /// Send this shard's part of the answer to a query ([`ShardItem::Told`]).
     Tell(Ask),
@@ -234,11 +234,12 @@ pub struct ReplicaReport {
     pub snapshot_count: u64,
     /// How long requests waited for their batch, and batches for a quorum, since the server started or `srst`.
     pub stages: Stages,
-    /// How long transactions took to reach each milestone, in the same period.
+    /// How long transactions took to reach each milestone (for example, their commit), since the server started or
+    /// `srst`.
     pub milestones: Milestones,
-    /// Queue lengths in the same period.
+    /// Queue lengths since the server started or `srst`.
     pub queues: QueueReport,
-    /// Requests that a hard quota rejected in the same period.
+    /// Requests that a hard quota rejected since the server started or `srst`.
     pub quota_errors: Namespaces<u64>,
     /// Sessions that have ended since the server started. Only sessions that were owned by a connection are counted.
     pub ended_count: u64,
@@ -279,7 +280,7 @@ pub struct QueueReport {
     pub batched: Distribution,
     /// Changes of znodes in those batches.
     pub changes: u64,
-    /// How many of those changes wait for their commit.
+    /// How many znode changes in this server's batches are not committed yet.
     pub changes_in_flight: u64,
     /// Requests that a learner took from its shards in each turn.
     pub forwarded: Distribution,

@@ -13,9 +13,10 @@
 //! ([`batch`]). A standalone server releases them only when the batch is durable. An ensemble member releases them when
 //! the leader commits, which requires the batch to be durable on a quorum.
 //!
-//! **Group commit.** A standalone server has one batch in flight, and collects new writes in the next. That batch
-//! starts when the first is durable, or slightly later if the clients just answered are likely to write again
-//! (`standalone/gather.rs`). A leader has several batches in flight, because reaching a quorum takes longer.
+//! **Group commit.** A standalone server has one batch in flight, and collects new writes in the next batch. It hands
+//! the next batch to the log when the first is durable. It waits slightly longer if the clients that it just answered
+//! are likely to write again (`standalone/gather.rs`). A leader has several batches in flight, because reaching a
+//! quorum takes longer than a local disk sync.
 //!
 //! # Structure
 //!

@@ -76,8 +76,8 @@ impl Replica {
         }
     }
 
-    /// Launches the open batch unless it has to wait. Call it after handling all available events, so that writes that
-    /// arrived together are committed together.
+    /// Hands the batch of collected writes to the log, unless that batch has to wait. Call this after handling all
+    /// available events, so that writes that arrived together are committed together.
     pub fn settle(&mut self, now: Now) {
         self.begin(now);
         match &mut self.mode {
@@ -108,7 +108,7 @@ impl Replica {
             match item {
                 ShardItem::Connect(connect) => self.handle_request(&bodies, ClientRequest::Connect(connect)),
                 ShardItem::Write(write) => self.handle_request(&bodies, ClientRequest::Write(write)),
-                // Touches and queries never wait for the log: sessions must not expire because the disk is slow.
+                // Handle client activity and queries at once, so that a slow disk cannot make sessions expire.
                 ShardItem::Heard { connection, session, at } => match &self.mode {
                     Mode::Standalone(standalone) => standalone.touch(&mut self.core, connection, session, at),
                     Mode::Member(member) => member.touch(&mut self.core, connection, session, at),
@@ -216,8 +216,9 @@ impl Replica {
         self.member().map_or(Standing::Standalone, Member::standing)
     }
 
-    /// Until when this server may answer reads and pings without hearing from its leader or quorum. A standalone server
-    /// has no limit. A member without a leader has no lease, and needs none in read-only mode.
+    /// The end of this server's *lease*: the time until which it may answer reads and pings without hearing from its
+    /// leader or quorum. A standalone server has no limit. A member without a leader has no lease, and needs none in
+    /// read-only mode.
     pub fn serves_until(&self) -> Instant {
         self.member().map_or(Instant(u64::MAX), Member::serves_until)
     }

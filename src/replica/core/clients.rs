@@ -48,8 +48,8 @@ pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session:
 }
 
 /// Records client activity, which keeps the session alive. If the session has ended or moved, closes the connection,
-/// because the client would otherwise believe that it still has its ephemerals. The connection of an ended session is
-/// kept if `stays_open` returns true.
+/// because the client would otherwise believe that it still has its ephemerals. The caller can keep the connection of
+/// an ended session open by returning true from `stays_open`, for example while its `closeSession` is unanswered.
 pub(crate) fn touch(
     core: &mut Core,
     connection: ConnectionId,
@@ -69,9 +69,9 @@ pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
     core.tell_shard(connection.shard, ToShard::Left(connection));
 }
 
-/// Closes an ended session's connection after its pending responses. Does nothing if the client is connected to a
-/// learner, because the learner closes the connection when it applies the transaction. Also skips the connection
-/// `answered`, whose last response is already queued.
+/// Closes an ended session's connection after its pending responses. It leaves the connection open in two cases. If the
+/// client is connected to a learner, the learner closes the connection when it applies the transaction. If the
+/// connection is `answered`, it gets a last response of its own, which closes it.
 pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
     let Some(owner) = owner else { return };
     core.meter_mut().count_ended_session();

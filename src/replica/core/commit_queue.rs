@@ -14,7 +14,8 @@ use crate::tree::Version;
 
 /// A batch that is launched but not yet published.
 struct InFlight {
-    /// The batch's last zxid. `None` once it is committed, or if it has no records and only keeps responses in order.
+    /// The batch's last zxid, while the batch waits for its commit. `None` once the batch is committed. Also `None` for
+    /// a batch without records, which is queued only so that its responses do not overtake earlier ones.
     uncommitted: Option<Zxid>,
     /// Never empty.
     segments: Vec<Segment>,
@@ -117,8 +118,8 @@ impl CommitQueue {
         }
     }
 
-    /// Records that a quorum has confirmed the leader for the oldest waiting `sync`. Returns false if no batch in this
-    /// queue has such a `sync`.
+    /// Marks the oldest waiting `sync` request as confirmed: a quorum has acknowledged that this server still leads.
+    /// Returns false if no batch in this queue has a waiting `sync`.
     pub(super) fn confirm_sync(&mut self) -> bool {
         let Some(oldest) = self.batches.iter_mut().find(|batch| batch.unconfirmed_syncs > 0) else { return false };
         oldest.unconfirmed_syncs -= 1;

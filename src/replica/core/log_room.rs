@@ -3,8 +3,9 @@
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// The log must offer at least the space for the longest allowed record plus this many bytes, whatever its segment
-/// size. With less space, a record of that length might never fit, and would block all later records.
+/// The log must guarantee enough space for the longest allowed record plus this many bytes, whatever its segment size.
+/// Ordinary writes may not use the session reserve. So with less space, the longest record might never fit, and would
+/// block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
 /// Tracks how much space the log has guaranteed (`admit_through`) and how much of it is used (`given`). Both are

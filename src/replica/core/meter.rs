@@ -125,14 +125,16 @@ impl Meter {
         self.record_local(Milestone::Applied, now, made);
     }
 
-    /// Records a milestone of transactions that this server created.
+    /// Records how long transactions that this server created took to reach `milestone`, for example their commit.
+    /// `made` holds their creation times.
     pub(crate) fn record_local(&mut self, milestone: Milestone, now: Instant, made: &Moments) {
         for (age, count) in made.ages(now) {
             self.stats.milestones.record_n(milestone, age, count);
         }
     }
 
-    /// Records a milestone of `count` transactions that the leader created at `made`.
+    /// Records how long `count` transactions took to reach `milestone` on this learner. The leader created them at the
+    /// wall-clock time `made`.
     pub(crate) fn record_remote(&mut self, milestone: Milestone, now: WallTime, made: WallTime, count: u64) {
         // The clocks of servers may differ, so a negative age counts as zero.
         let age = Duration::from_millis(u64::try_from(now.0.saturating_sub(made.0)).unwrap_or(0));

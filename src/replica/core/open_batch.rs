@@ -144,7 +144,8 @@ impl OpenBatch {
         self.segment.has_transactions = true;
     }
 
-    /// Adds a pending `sync`. The batch is not published until a quorum has confirmed the leader for each such `sync`.
+    /// Adds a pending `sync` request. The batch is not published until, for each such request, a quorum has confirmed
+    /// that this server still leads.
     pub(crate) const fn await_sync(&mut self) {
         self.contents.unconfirmed_syncs += 1;
     }

@@ -3,8 +3,8 @@
 use crate::pipeline::Request;
 use crate::replica::message::{Connect, ConnectionId, Write};
 
-/// A message from a shard that must be processed in order with the other requests of its connection. It may therefore
-/// have to wait for log space.
+/// A handshake or a write from a shard. It must be processed in order with the other requests of its connection, so it
+/// may have to wait in a queue while the log has no space.
 pub(crate) enum ClientRequest {
     Connect(Connect),
     Write(Write),

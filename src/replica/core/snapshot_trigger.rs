@@ -28,8 +28,9 @@ pub(super) struct SnapshotTrigger {
 }
 
 impl SnapshotTrigger {
-    /// The trigger fires when 50% to 100% of `txns_max` transactions or `bytes_max` bytes are logged. The byte limit is
-    /// lower if snapshots are small. A `bytes_max` of 0 disables it.
+    /// Creates a trigger that fires after a random 50% to 100% of `txns_max` transactions or of `bytes_max` bytes are
+    /// logged. The byte limit is lower than `bytes_max` if snapshots are small. A `bytes_max` of 0 disables the byte
+    /// limit.
     pub(super) fn new(txns_max: u64, bytes_max: u64, seed: u64) -> Self {
         let mut trigger = Self {
             txns_max,

@@ -13,7 +13,8 @@ pub(super) type SessionList = Vec<(SessionId, i32)>;
 /// Decides when to write a snapshot, and tracks it until it is written.
 pub(crate) struct Snapshots {
     trigger: SnapshotTrigger,
-    /// True from the claim until the storage has written or canceled the snapshot.
+    /// Whether a snapshot is in progress. Set when a batch is chosen for the snapshot, and cleared when the storage has
+    /// written or canceled the snapshot.
     is_running: bool,
     /// A snapshot that waits for the log to be durable through its version.
     waiting: Option<(Version, SessionList)>,
@@ -60,8 +61,8 @@ impl Snapshots {
     }
 
     /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. Such a snapshot
-    /// still waits for its batch to commit (`is_uncommitted`), or for the log to become durable. If it were not
-    /// abandoned, it would stay marked as running and block all later snapshots.
+    /// waits either for its batch to commit (the caller then passes `is_uncommitted`), or for the log to become
+    /// durable. If it were not abandoned, it would stay marked as running and block all later snapshots.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;

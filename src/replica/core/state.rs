@@ -189,9 +189,9 @@ impl Core {
         self.open.reply(connection, kind);
     }
 
-    /// Prepares the open segment for a connection's next write. `after_read` means that the client has reads queued
-    /// between its previous write and this one, which must see the state between the two. If the open segment holds
-    /// that previous write, a new segment is started.
+    /// Prepares the open segment for a connection's next write. `after_read` means that the client has queued reads
+    /// between its previous write and this one. Those reads must see the state between the two writes. So a new segment
+    /// is started if the open segment holds the previous write.
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
             let version = self.cut_segment_version();
@@ -200,7 +200,7 @@ impl Core {
         self.open.note_write_of(connection);
     }
 
-    /// The version that ends the open segment. A segment without transactions shares the version before it.
+    /// The tree version at the end of the open segment. A segment without transactions reuses the previous version.
     fn cut_segment_version(&mut self) -> Version {
         if self.open.segment_has_transactions() {
             return self.pipeline.create_version();
@@ -265,20 +265,21 @@ impl Core {
         self.queue.commit(through, |made, launched| each(&mut self.meter, made, launched));
     }
 
-    /// A quorum has confirmed the leader for the oldest `sync`.
+    /// Marks the oldest waiting `sync` request as confirmed: a quorum has acknowledged that this server still leads.
     pub(crate) fn confirm_sync(&mut self) {
         if !self.queue.confirm_sync() {
             self.open.confirm_sync();
         }
     }
 
-    /// Lets committed batches that answer a reconfiguration be published. Returns whether there were any.
+    /// Releases the committed batches that are held back because they contain the response to a reconfiguration. They
+    /// can then be published. Returns whether there were any.
     pub(crate) fn release_configuration(&mut self) -> bool {
         self.queue.release_configuration()
     }
 
-    /// Publishes batches in order, stopping at the first one that is not ready. `lease` is the end of this server's
-    /// lease, if it needs one.
+    /// Publishes batches in order, stopping at the first one that is not ready. `lease` is the time until which this
+    /// server may serve clients without hearing from its leader or quorum. It is `None` if there is no such limit.
     pub(crate) fn publish_ready(&mut self, lease: Option<Instant>) {
         let segments = self.queue.take_ready(self.now.instant, &mut self.snapshots, &mut self.meter);
         if segments.is_empty() {
@@ -292,8 +293,8 @@ impl Core {
     }
 
     /// Closes the connections of the sessions that end in `segments`, without sending their pending responses. This is
-    /// used when the lease has expired. The rest of the ensemble may then have closed those sessions long ago, so the
-    /// responses could be stale.
+    /// used when the lease has expired: this server has not heard from its leader or quorum for too long. The rest of
+    /// the ensemble may then have closed those sessions long ago, so the responses could be stale.
     fn turn_away_ended(&mut self, segments: &[Segment]) {
         for reply in segments.iter().flat_map(|segment| &segment.replies).flatten() {
             if matches!(reply.kind, ReplyKind::Close | ReplyKind::Last(_)) {
@@ -348,7 +349,7 @@ impl Core {
     pub(crate) fn end_role(&mut self) {
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         self.drop_batches();
-        // Applied records stay, as they are in the log. They are truncated later if the next leader lacks them.
+        // Keep applied records in the tree: the log has them too. They are truncated if the next leader lacks them.
         let head = self.pipeline.create_version();
         self.pipeline.committed(head.zxid());
         self.pipeline.rewind(&head, self.now.instant);

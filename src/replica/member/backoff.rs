@@ -7,8 +7,9 @@ use super::options::MemberOptions;
 /// Ticks that an elected leader initially waits for a quorum to connect. Doubles after each failure, up to `initLimit`.
 const EPOCH_PATIENCE_TICKS: u64 = 2;
 
-/// Backoff for connecting to a leader. After `FAILED_JOINS_FREE` consecutive failures, the server waits for
-/// `DIAL_PAUSE`. The pause then doubles at most `DIAL_DOUBLINGS_MAX` times, and never exceeds an eighth of `initLimit`.
+/// After this many consecutive failures to join a leader, the server waits for `DIAL_PAUSE` before it connects again.
+/// With further failures the pause doubles, at most `DIAL_DOUBLINGS_MAX` times. It never exceeds an eighth of
+/// `initLimit`.
 const FAILED_JOINS_FREE: u32 = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(16);
 const DIAL_DOUBLINGS_MAX: u32 = 6;

@@ -40,8 +40,8 @@ impl Configurations {
         self.last_seen().unwrap_or(&self.active)
     }
 
-    /// Replaces the last seen configuration, or clears it if `membership` is not newer than the active one
-    /// (`QuorumPeer.setLastSeenQuorumVerifier`).
+    /// Stores `membership` as the proposed ("last seen") configuration. If `membership` is not newer than the active
+    /// configuration, clears the proposed one instead (`QuorumPeer.setLastSeenQuorumVerifier`).
     pub(super) fn set_last_seen(&mut self, core: &mut Core, election: &mut Election, membership: Arc<Membership>) {
         let last_seen = Some(membership).filter(|newest| newest.version > self.active.version);
         let version = |membership: &Option<Arc<Membership>>| membership.as_ref().map(|membership| membership.version);

@@ -1,4 +1,4 @@
-//! A member whose history may lack acknowledged writes: it has no data, or had none when it last joined.
+//! Handles a member that may have lost acknowledged writes, because it has no data or had none when it last joined.
 //!
 //! A member without data may be new, or may have lost its disk. It collects the other servers' votes before it votes
 //! itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member saves a mark
@@ -54,8 +54,9 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
     }
 }
 
-/// Saves the in-doubt mark when a member without data learns that the ensemble has data. Without the mark, the member
-/// could restart and elect another empty member while the members with data are down (seed 101098 of the simulator).
+/// Saves the in-doubt mark when a member without data learns that the ensemble has data. The mark preserves that
+/// knowledge across a restart. Without it, the restarted member could elect another empty member while the members with
+/// data are down (seed 101098 of the simulator).
 pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
     if cx.election.has_heard_history() && !cx.disk.epochs_to_be().in_doubt {
         save_mark(cx, true);

@@ -152,7 +152,8 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     }
 }
 
-/// The leader's snapshot is in memory but could not be saved, so reload the state from disk.
+/// Handles a failure to save the leader's snapshot. The snapshot has already replaced the state in memory, so the
+/// member reloads its old state from disk.
 fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     if cx.disk.complete_install(zxid) == Requester::LatestRole && role.has_leader() {
         // Sit out the next election. Otherwise one leader after another would win with this server's vote and time out

@@ -22,8 +22,8 @@ const PATIENCE_TICKS_MAX: u32 = 512;
 
 /// Ticks for which a member initially sits out an election. This is long enough for the other members to finish the
 /// election, but delays them only briefly if they need this member's vote. The time doubles with each abstention until
-/// the member serves again, up to twice `initLimit`. A longer abstention would cost more than voting does: a leader
-/// elected with this member's vote waits at most that long for the member to join.
+/// the member serves again, up to twice `initLimit`. That cap is the most time that the member could waste by voting: a
+/// leader elected with its vote waits at most that long for it to join.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
 /// let the member return while the election is still running. The member would then win if it has the highest id (seed
@@ -57,8 +57,8 @@ impl FullDisk {
             self.since.get_or_insert(now);
         } else if self.since.take().is_some() {
             self.step_downs = 0;
-            // End only an abstention caused by a full log. After a failed snapshot installation, the reopened log
-            // wrongly reports space until it tries to use it (seed 875896 of the simulator).
+            // If the abstention has another cause, keep it. For example, after a failed snapshot installation the
+            // reopened log reports space that it does not have (seed 875896 of the simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }
@@ -106,7 +106,8 @@ impl FullDisk {
         self.lacks_memory_until = Some(now + options.ticks(MEMORY_TICKS));
     }
 
-    /// Resets the backoff when the server starts serving, even with a full disk.
+    /// Resets the abstention time to its initial length. Call it when the server starts serving clients, even if its
+    /// disk is still full.
     pub(super) const fn note_serving(&mut self) {
         self.abstained = 0;
     }

@@ -12,8 +12,8 @@ pub(crate) struct Handover {
     designated: Option<ServerId>,
     /// The leader's records did not match the local history, so the next attempt requests a snapshot.
     wants_snapshot: bool,
-    /// The highest epoch that another member had already accepted from a different leader. This server learns it while
-    /// leading, and must choose a higher epoch when it next leads.
+    /// While leading, this server may learn that another member has already accepted an epoch from a different leader.
+    /// This field holds the highest such epoch. The next time this server leads, it must choose a higher one.
     promised_beyond: Epoch,
     /// The leader that this member has voted for last.
     voted_for: Option<ServerId>,

@@ -22,7 +22,7 @@ pub(crate) struct Lease {
 }
 
 /// A period of more than a tick without a lease, during which the shards answer no client. Shorter periods are ignored,
-/// because they cannot make a session expire: a client that is waiting for a response counts as active.
+/// because they cannot make a session expire. A client that is waiting for a delayed response still counts as active.
 pub(super) enum Gap {
     None,
     Open,
@@ -39,9 +39,10 @@ impl Lease {
         self.until
     }
 
-    /// Stores the lease that the current role has confirmed, at the end of an event loop turn. The lease is not
-    /// extended while committed transactions stay unpublished because a configuration is still being saved
-    /// (`is_held_back`). Those transactions may close sessions, and the shards must not keep serving such sessions.
+    /// Stores the lease that the current role has confirmed, at the end of an event loop turn. While a configuration is
+    /// being saved, committed transactions may be held back from the shards (`is_held_back`). The lease is not extended
+    /// in that time. The held transactions may close sessions, and with a longer lease the shards would keep serving
+    /// those sessions.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
         if confirmed <= self.until || !is_held_back() {

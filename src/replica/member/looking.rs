@@ -37,8 +37,8 @@ impl Looking {
             "a member that votes has applied its whole log, and logged what it has applied"
         );
         cx.stats.count_election();
-        // Vote with at least the last record's epoch, because a server with that record has the epoch's initial
-        // history. With a lower epoch, the winner might later see in ACKEPOCH that this server is ahead of it.
+        // Vote with at least the epoch of the last record: this server must have synchronized with that epoch's leader.
+        // A lower epoch could let a server win that later sees in ACKEPOCH that this server is ahead of it.
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);

@@ -30,8 +30,8 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 /// have saved that configuration. Only then is it safe to shut down the removed members, because the quorum can restart
 /// without them.
 ///
-/// Returns the planned step down (`leaves`) only if no client was waiting. Otherwise the step down happens in a later
-/// turn, because it would close all connections before the response is sent.
+/// A step down closes all connections, so it would lose a response that is not yet sent. If a client was answered, the
+/// planned step down (`leaves`) is therefore left for a later event loop turn. Otherwise it is returned now.
 pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
     let is_answered = cx.core.release_configuration();
     cx.publish_ready();
@@ -60,10 +60,11 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     }
 }
 
-/// The configuration in `/zookeeper/config`, if it is newer than the one in this server's configuration files. That
-/// happens if the files were lost, replaced or not writable. The configuration counts as proposed, because the log does
-/// not show whether it was committed. It is ignored if its addresses show that the data was copied from other machines,
-/// because this server must not connect to them. That check is skipped for data that the leader has just sent.
+/// Returns the configuration in `/zookeeper/config` if it is newer than the one in this server's configuration files.
+/// That happens if the files were lost, replaced or not writable. The caller treats the result as proposed, because the
+/// log does not show whether it was committed. Returns `None` if the server addresses in the znode show that the data
+/// was copied from another ensemble's machines, to which this server must not connect. That check is skipped for data
+/// that the leader has just sent.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

@@ -36,10 +36,10 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
     }
 }
 
-/// Replaces the in-memory state, and returns the tree version to save as a snapshot. That version is taken before
-/// `/zookeeper/config` is set to the active configuration, so it keeps a newer configuration that is not active yet. A
-/// server that cannot save its configuration files can then recover the newer configuration from the snapshot on
-/// restart.
+/// Replaces the in-memory state, and returns the tree version to save as a snapshot. The new state may have a newer
+/// configuration in `/zookeeper/config` than the active one. This function overwrites that znode with the active
+/// configuration, but takes the returned version first. So the snapshot keeps the newer configuration, and a server
+/// that cannot save its configuration files can recover it from the snapshot on restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

@@ -21,7 +21,7 @@ impl Role {
     /// Changes the role, and returns the previous one. Nothing else assigns a role.
     ///
     /// # Panics
-    /// If `next` cannot follow the current role.
+    /// If the transition from the current role to `next` is not allowed.
     pub(super) fn enter(&mut self, next: Self) -> Self {
         let is_allowed = match self {
             Self::Settling => matches!(next, Self::Looking(_)),

@@ -227,7 +227,7 @@ impl Member {
         // Read-only clients are served without a lease.
         core.publish_ready((self.standing() != Standing::ReadOnly).then(|| self.lease.until()));
         self.drive(core);
-        // All received events are handled, so the election can finish early.
+        // All received votes have been handled, so the election may be decided without waiting for `finalizeWait`.
         while self.election.turn_ended() {
             self.drive(core);
         }

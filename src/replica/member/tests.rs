@@ -39,7 +39,7 @@ const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1
 struct World {
     now: Duration,
     servers: BTreeMap<i64, Replica>,
-    /// By learner: its dial id, its leader, and the leader's link id for it.
+    /// For each connected learner: its own id for the connection, its leader, and the leader's id for the connection.
     links: BTreeMap<i64, (DialId, i64, LinkId)>,
     next_link: u32,
     /// The servers that are up and reachable.
@@ -57,7 +57,7 @@ struct World {
     told: BTreeMap<i64, Vec<ToShard>>,
     /// Whether truncations fail because no log reaches back to the truncation point.
     logs_begin_late: bool,
-    /// By server: the last standing that its shards received.
+    /// For each server: the last role (`Standing`) that it announced to its shards.
     stood: BTreeMap<i64, Standing>,
     /// By server: the zxid and the session count of each requested snapshot.
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
@@ -747,7 +747,7 @@ fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
             let (bodies, item) = creation(session, number, &format!("/{number}"), &data);
             let now = world.now();
             world.servers.get_mut(&3).unwrap().handle(now, Event::Shard(ShardBatch { bodies, items: vec![item] }));
-            // The total time must stay below the leader's timeout for a member.
+            // Keep this short: all writes together must take less time than the leader waits for a silent member.
             world.run(50);
         }
     };
@@ -895,9 +895,9 @@ fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
 }
 
 /// If a server's log does not reach back to the truncation point, the server needs a snapshot. It requests one by
-/// hiding its history, and then does not count towards a new leader's quorum. So it must not keep hiding the history
-/// from later leaders. Otherwise, with only two servers left, the other one would never get a quorum (seed 452268 of
-/// the simulator).
+/// hiding its history from the leader. A server that hides its history does not count towards a new leader's quorum, so
+/// it must show its history again to later leaders. Otherwise, with only two servers left, the other server would never
+/// get a quorum (seed 452268 of the simulator).
 #[test]
 fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
     let mut world = World::new();

@@ -40,7 +40,7 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
     cx.handover.note_outcome(outcome, cx.options.my_id);
-    // After refusing a leader, request a snapshot: that keeps this member out of the quorum that establishes the epoch.
+    // A member that has refused a leader must not help to establish an epoch. Requesting a snapshot ensures that.
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {

@@ -25,11 +25,12 @@ pub(crate) struct Endings {
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
     /// The last transaction created to close a session.
     last: Zxid,
-    /// Ephemerals deleted by close requests that bypassed the queue, in transactions after `spent_after`.
+    /// The number of ephemerals deleted by close requests that bypassed the queue. Only transactions after the zxid
+    /// `spent_after` are counted.
     spent: usize,
     spent_after: Zxid,
-    /// The cutoff time for expiry. Sessions that had timed out by then expire, unless they are touched before their
-    /// turn.
+    /// The cutoff time for expiry. Sessions that had timed out by then are expired one at a time. A session survives if
+    /// its client becomes active before the server gets to it.
     due: Instant,
     /// The log had no space for the last session tried. Retry when there is more space, or at the next tick.
     waits_for_room: bool,
@@ -55,9 +56,9 @@ impl Endings {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
 
-    /// Charges `ephemerals` to the `budget` for session closes that bypass the queue. Returns false if too little of
-    /// the budget is left. The budget is renewed once the first close that was charged to it has been published. `last`
-    /// is the newest transaction.
+    /// Decides whether a session with this many `ephemerals` may be closed at once, without queueing, and if so counts
+    /// them. Such closes may together delete `budget` ephemerals. The count restarts when the first of these closes is
+    /// published. `last` is the zxid of the newest transaction, and `published` is the newest zxid that clients see.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
         if self.spent == 0 || published > self.spent_after {
             (self.spent, self.spent_after) = (ephemerals, last);
@@ -99,7 +100,7 @@ impl Endings {
         self.line.pop_front()
     }
 
-    /// Queues a session for another step.
+    /// Queues a session that needs another transaction to finish closing.
     pub(super) fn push(&mut self, session: SessionId) {
         self.line.push_back(session);
     }
@@ -113,15 +114,16 @@ impl Endings {
     pub(super) fn expire_next(&self, sessions: &mut Sessions) -> Option<SessionId> {
         loop {
             let session = sessions.expire_next(self.due)?;
-            // A session that a former leader partly closed expires at once. Skip it if a close request already queued
-            // it.
+            // `sessions` also returns sessions that a former leader left partly closed. Skip such a session if a close
+            // request has already queued it.
             if !sessions.is_ending(session) || !self.line.contains(&session) {
                 return Some(session);
             }
         }
     }
 
-    /// Whether the next turn may start: the previous one is published, and did not run out of log space.
+    /// Whether the next group of closing transactions may be created. That requires that the previous group is
+    /// published, and that it did not run out of log space.
     pub(super) fn is_ready(&self, published: Zxid) -> bool {
         !self.waits_for_room && self.last <= published
     }

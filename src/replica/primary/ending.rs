@@ -26,8 +26,8 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
     continue_endings(primary, core)
 }
 
-/// Queues a close request if it needs several transactions, or if recent closes have already deleted one turn's worth
-/// of ephemerals. Returns whether it was queued.
+/// Queues a close request if it needs several transactions. Also queues it if recent closes have together deleted as
+/// many ephemerals as one transaction may delete. Returns whether the request was queued.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();
@@ -50,7 +50,7 @@ fn takes_steps(primary: &impl Primary, core: &Core) -> bool {
     !core.room().is_disk_full() && primary.can_end_in_steps()
 }
 
-/// Runs the next turn, if the transactions of the previous one are published.
+/// Creates the next group of transactions that close sessions (one *turn*), if the previous group is published.
 pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> Result<(), P::Stop> {
     if !primary.endings().is_ready(core.published().zxid()) {
         return Ok(());
@@ -58,7 +58,7 @@ pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> 
     let mut left = core.pipeline().options().ending_step.max(1);
     let mut in_line = primary.endings().len();
     while left > 0 {
-        // Each queued session gets one step. Newly expired sessions come after them.
+        // Each queued session gets one transaction. Newly expired sessions come after the queued ones.
         let next = if in_line > 0 { primary.endings().pop() } else { expire_next(primary, core) };
         in_line = in_line.saturating_sub(1);
         let Some(session) = next else { break };

@@ -18,7 +18,8 @@ use crate::ids::{SessionId, Zxid};
 use crate::pipeline::{Done, Pipeline, Sink};
 use crate::session::Owner;
 
-/// A server that creates transactions. The methods with a default concern learners, which only a leader has.
+/// A server that creates transactions. The methods that have a default implementation deal with learners, so only a
+/// leader overrides them.
 pub(crate) trait Primary {
     /// The error that makes the server give up its role. A function that receives this error must return it at once.
     type Stop;

@@ -7,9 +7,9 @@
 //!
 //! So the next batch is held until it has gained as many records as the previous batch had. The delay is capped at 80%
 //! of the previous batch's duration, because waiting for a whole sync gains nothing. Holding is a prediction that the
-//! clients will write again in time. It fails if they pause between requests, send at a fixed rate, or send more
-//! requests than the cores can handle during the delay. After failed predictions, batches are held less and less often,
-//! down to one in [`SKIP_MAX`].
+//! clients will write again in time. The prediction fails if the clients pause between requests, send at a fixed rate,
+//! or send more requests than the cores can handle during the delay. After failed predictions, batches are held less
+//! and less often, down to one in [`SKIP_MAX`].
 //!
 //! Large batches are not held. Under such a load the CPU cores are busy, and it is faster to let the disk sync one
 //! batch while they prepare the next.
@@ -30,10 +30,11 @@ const RECORDS_MAX: u64 = 16;
 /// The limit of the backoff. If a held batch does not receive its expected writes, at most this many later batches are
 /// launched without a delay.
 const SKIP_MAX: u32 = 512;
-/// The backoff is halved after this many held batches in a row have received their expected writes in time. One success
-/// is not enough, because holding costs more than it gains if every second attempt fails. For example, take two
-/// clients. After each response, one pauses for slightly less than a disk sync takes, and the other for slightly more.
-/// Halving the backoff after every success would cost them 20% of their throughput.
+/// The backoff is the number of batches that skip the delay after a failed attempt. It is halved after this many held
+/// batches in a row have received their expected writes in time. One success is not enough, because holding costs more
+/// than it gains if every second attempt fails. For example, take two clients. After each response, one pauses for
+/// slightly less than a disk sync takes, and the other for slightly more. Halving the backoff after every success would
+/// cost them 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.
@@ -172,7 +173,7 @@ mod tests {
 
     #[test]
     fn nobody_waits_long_for_those_who_do_not_come_back() {
-        // Two clients whose writes sometimes coincide, and one that writes constantly.
+        // Model clients that do not write again in time: each batch is held for a second write that never arrives.
         let mut gathering = Gathering::default();
         let (mut now, mut held) = (Instant(0), Duration::ZERO);
         for _ in 0..10_000 {

@@ -69,7 +69,7 @@ impl Standalone {
                     return;
                 }
                 if connect.session != SessionId::NONE && connect.password.is_some() {
-                    // Update the session key first, because the password check must match the key state in the tree.
+                    // Withdraw an unusable session key first, so that the password check and the tree agree on the key.
                     let Ok(()) = self.update_key(core);
                 }
                 primary::handle_connect(self, core, connect);
@@ -132,7 +132,7 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // If this server uses only Apache's passwords, withdraw the stored key so that a later run cannot revive it.
+        // If this server cannot use a session key, withdraw the stored one, so that a later run cannot reactivate it.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

@@ -192,7 +192,7 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (0, 0, 0));
 }
 
-/// The log space that each write uses, measured from the bytes given to the log.
+/// A fake log that tracks its space: the bytes that it has guaranteed, and the bytes that the replica has used.
 struct Log {
     admit_through: u64,
     given: u64,

@@ -7,15 +7,15 @@ use crate::replica::core::{BATCH_COST_MAX, Core};
 use crate::storage::log::{Batch, BatchBuilder};
 use crate::zab::WAITING_BYTES_MAX;
 
-/// Maximum bytes of records that may wait for log space. Above this limit the learner disconnects. The learner cannot
-/// rely on the leader to disconnect it, because the leader expects no ACKs from an observer. A joining learner may
-/// receive the leader's whole in-memory history at once (64 MiB, `zab::history`). The limit is higher than that, so
-/// that a learner with a slow disk can still join.
+/// Maximum bytes of records that may wait for log space. Above this limit the learner disconnects from the leader. It
+/// cannot rely on the leader to notice the lag, because an observer sends no ACKs that the leader could miss. The limit
+/// exceeds the leader's in-memory history (64 MiB, `zab::history`), which a joining learner may receive all at once. So
+/// a learner with a slow disk can still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The limit on records that wait for log space while the learner is joining. It applies until the backlog is first
-/// empty after the learner has started serving. It is higher than the normal limit, because all records received during
-/// a long disk operation, such as installing a snapshot, enter the backlog at once.
+/// Replaces `HELD_BYTES_MAX` until the learner has caught up, that is, until it serves clients and has emptied its
+/// backlog once. This limit is higher, because all records received during a long disk operation, such as installing a
+/// snapshot, enter the backlog at once.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
 /// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot
@@ -38,8 +38,8 @@ impl Backlog {
     pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.open.push(zxid, record);
         self.open_records += 1;
-        // Limit the batch size, or the batch might never fit. A whole backlog can arrive in one turn, but the log never
-        // offers more than two segments of space.
+        // Limit the batch size, or the batch might never fit into the log. Very many records can arrive in one event
+        // loop turn, but the log never offers more than two segments of space.
         if self.open.cost() >= BATCH_COST_MAX {
             self.hold_open();
         }
@@ -67,15 +67,15 @@ impl Backlog {
         is_within_limit || self.held.is_empty()
     }
 
-    /// Appends as many waiting batches as fit. The rest stay unacknowledged, so the leader eventually disconnects this
-    /// follower.
+    /// Appends as many waiting batches as fit into the log. The remaining batches are not acknowledged. If that lasts
+    /// too long, the leader disconnects this follower.
     pub(super) fn append_held(&mut self, core: &mut Core) {
         while let Some((batch, records)) = self.held.pop_front_if(|(batch, _)| core.room().fits(batch.cost())) {
             core.append(batch, records);
         }
     }
 
-    /// Hands all records to the log, even if they must wait for space there.
+    /// Hands all records to the log, even if it has no space for them yet.
     pub(super) fn append_all(mut self, core: &mut Core) {
         self.hold_open();
         for (batch, records) in self.held {

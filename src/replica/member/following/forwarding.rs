@@ -37,7 +37,7 @@ struct Returning {
     is_checked: bool,
 }
 
-/// Asks the leader for a session that all members know.
+/// Asks the leader to create a global session, that is, one that all members know.
 fn request_session(zab: &mut Learner, session: SessionId, timeout_ms: i32) {
     let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
     zab.request(session, 0, OpCode::CREATE_SESSION, body, Vec::new());
@@ -58,7 +58,7 @@ impl Forwarding {
     /// Forwards a client request to the leader, or answers it locally in request order.
     pub(super) fn forward_write(&mut self, core: &mut Core, zab: &mut Learner, bodies: &[u8], write: &Write) {
         if self.waiting.has_moved(write.session, write.connection) {
-            // A late request on the client's old connection. Apache would already have closed that connection.
+            // Reject a late request on a connection that the session has left. Apache would have closed it already.
             return core.turn_away(write.connection);
         }
         let request = request_of(bodies, write);
@@ -114,11 +114,11 @@ impl Forwarding {
     }
 
     /// Call this before a committed record is applied. If the record is a local client's write, that client may have
-    /// earlier reads that must not see the write. The open segment is then ended, so that those reads get their own
-    /// tree version.
+    /// sent reads before the write, and those reads must not see it. In that case this function ends the current
+    /// segment of the open batch, so that the reads are served from a tree version without the write.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A session close that takes several transactions starts with a createSession record, so match that too.
+        // A `closeSession` that needs several transactions begins with a special createSession record. Match it too.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);
@@ -130,7 +130,7 @@ impl Forwarding {
     pub(super) fn answer_followed(&mut self, core: &mut Core, followed: &Followed<'_>) -> bool {
         let session = followed.header.session;
         if begins_end(&followed.header, &followed.txn) {
-            // The `closeSession` request is answered when the close is complete.
+            // This is only the first of several transactions that close the session. The last one gets the response.
             let asker = self.waiting.end_of(session).map(Waiting::connection);
             clients::close_ended(core, followed.closed, asker);
             return false;
@@ -225,7 +225,7 @@ impl Forwarding {
             // connection.
             self.waiting.forget_requests(session);
         } else {
-            // Forget the invalid session now. No closeSession will follow, so made-up session ids would leak memory.
+            // Forget the invalid session now, as no closeSession will remove it. Otherwise fake ids would leak memory.
             self.waiting.forget(session);
         }
         let now = core.now().instant;

@@ -9,12 +9,13 @@ use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::reconfiguring::{answer_or_leave, parse};
 use crate::zab::{Learner, LearnerPhase};
 
-/// Holds back the answer to a client's reconfiguration, and a planned step down, until the configuration is saved.
+/// Delays two things until a new configuration is saved: the response to the client that requested it, and this
+/// server's step down, if the new configuration requires one.
 #[derive(Default)]
 pub(super) struct Reconfiguration {
     /// The session that requested the last committed reconfiguration, if its client is connected to this server.
     requested_by: Option<SessionId>,
-    /// Whether the open batch holds the answer to that client.
+    /// Whether the open batch holds the response to the `reconfig` request of `requested_by`.
     is_answer_open: bool,
     /// Whether this server waits for confirmation that a quorum has saved its client's reconfiguration.
     awaits_quorum: bool,
@@ -28,7 +29,8 @@ impl Reconfiguration {
         self.is_answer_open = true;
     }
 
-    /// Call this when the open batch is launched. Returns whether it must wait for the configuration to be saved.
+    /// Call this when the open batch is launched. Returns whether the batch must be held back, because it contains the
+    /// response to a `reconfig` request whose configuration is not yet saved.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum)
     }
@@ -37,9 +39,10 @@ impl Reconfiguration {
     /// the client's session. The caller must then send a `sync` with that session id, to learn when a quorum has saved
     /// the configuration. The client's response waits for that `sync`.
     ///
-    /// The `sync` confirms the save because the leader answers it only after a quorum has answered a later ping or
-    /// acknowledged a later proposal. A member sends neither before it has saved the configuration. If the leader
-    /// changes, no `sync` is sent, because the new leader could not give that confirmation.
+    /// The answer to the `sync` proves that a quorum has saved the configuration. The leader sends that answer only
+    /// after a quorum has answered a later ping or acknowledged a later proposal. A member does neither until it has
+    /// saved the configuration. If the reconfiguration changes the leader, no `sync` is sent, because the new leader
+    /// could not give that proof.
     pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
         let session = self.requested_by.take().filter(|_| leader_stays);
         self.awaits_quorum |= session.is_some();
@@ -105,11 +108,11 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
     Ok(())
 }
 
-/// Whether this server can safely follow the leader while keeping its own configuration. Without `reconfigEnabled` a
-/// server never saves another configuration (ZOOKEEPER-3829), and the operator must keep the configuration files of all
-/// servers equal. So following is unsafe if the ensemble was reconfigured: this server would acknowledge a
-/// configuration that it does not save. An Apache server does follow in that case. After a restart, several such
-/// servers can form a quorum of the old configuration and elect a second leader.
+/// Whether this server, which has `reconfigEnabled` off, can safely follow the leader while keeping its own
+/// configuration. Such a server never saves another configuration (ZOOKEEPER-3829): the operator must keep the
+/// configuration files of all servers equal. In a reconfigured ensemble, it would acknowledge a configuration that it
+/// forgets on restart. Several such servers could then form a quorum of the old configuration and elect a second
+/// leader. So this server does not follow a reconfigured ensemble, although an Apache server does.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {

@@ -1,10 +1,10 @@
 //! A member refuses to follow a leader if adopting the leader's unrelated history would delete the member's data.
 //!
-//! If several members lost their disks, they may have elected a leader without data, and ZAB alone would delete the
-//! data of the next member that joins. So each history has an id ([`HistoryId`]), which members save with the data. If
-//! the leader's id differs, or this server was standalone until now, the member rejects DIFF and TRUNC and accepts only
-//! a whole snapshot ([`crate::zab::Learner`]). Before installing the snapshot, the member checks whether it contains
-//! the member's own data ([`View::loss_by`](crate::tree::View::loss_by)).
+//! If several members lost their disks, they may have elected a leader without data. Plain ZAB would then delete the
+//! data of the next member that joins. To detect this, each history has an id ([`HistoryId`]), which members save with
+//! the data. If the leader's id differs from the member's, or the member was standalone until now, the member rejects
+//! DIFF and TRUNC. It accepts only a whole snapshot ([`crate::zab::Learner`]), and checks before installing it whether
+//! the snapshot contains the member's own data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
 //! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
 //! by epoch and length. A member with the losing history normally follows the winner, and the storage keeps the
@@ -23,8 +23,9 @@ use crate::storage::epochs::EpochChange;
 use crate::tree::{Loss, Tree};
 use crate::zab::Learner;
 
-/// The leader's history id, if it should be saved now. A member with data saves the id only when it saves the leader's
-/// epoch as `current`, because it then has the leader's data. A member without data saves the id at once.
+/// Returns the leader's history id if this member should save it now. A member without data saves the id at once. A
+/// member with data waits until it saves the leader's epoch as its current epoch (`current` is `Some`). Only then has
+/// it taken over the leader's data.
 pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
     let leaders = zab.leaders_history();
     let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
@@ -53,7 +54,7 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
     // Data without a history id may belong to the leader's history, if all of it was created after that history began.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // Different ids alone are no reason: after an Apache leader, members can have different ids but share most znodes.
+    // Do not refuse for different ids alone: after an Apache leader, ids can differ although most znodes are shared.
     was_standalone
         || loss.survivors == 0
             && !may_be_leaders
@@ -63,7 +64,7 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
 /// The local data that would be lost by following a leader with a different history and an earlier epoch. The handshake
 /// with such a leader fails before it can send a snapshot, so the data is compared with an empty tree.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // After an operator has restored a snapshot file, do not refuse: the member must keep voting and retry soon.
+    // If a restore from a snapshot file is incomplete, do not refuse: the member must keep voting and retry soon.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

@@ -32,13 +32,13 @@ use crate::zab::{self, Learner, LearnerAction};
 /// and notices a closed connection.
 pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// Pause between reads from the leader while synchronization waits for a disk operation, and the leader expects no
-/// response. Reading is slowed because the received data stays in memory until the operation completes, which may take
-/// minutes.
+/// Pause between reads from the leader while synchronization is blocked by a disk operation, which may take minutes.
+/// Everything received in that time stays in memory until the operation completes, so the learner reads slowly. The
+/// leader expects no response in that time.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
-/// Pause between reads once the data that waits for a disk operation fills half of the memory allowed for it. The pause
-/// ends when that operation completes.
+/// Pause between reads from the leader when the data received during a disk operation has reached half of its memory
+/// limit. The learner then almost stops reading. The pause ends early when the disk operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
@@ -52,10 +52,11 @@ pub(crate) struct Following {
     pending: VecDeque<(Zxid, Bytes)>,
     forwarding: Forwarding,
     reconfiguration: Reconfiguration,
-    /// Pings of the leader that wait until a configuration is saved.
+    /// The number of the leader's pings that are not yet answered. The answers wait while a configuration is being
+    /// saved.
     unanswered_pings: u32,
-    /// Records that are not yet durable, grouped by creation time. Each entry has the group's last zxid, time and
-    /// record count.
+    /// For latency metrics: the records that are not yet durable, grouped by creation time. Each entry has the group's
+    /// last zxid, its creation time and its record count.
     unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
 }
 
@@ -67,7 +68,8 @@ enum Phase {
     },
     /// Serves clients.
     Serving {
-        /// When the log is durable up to this zxid, the history is no longer in doubt.
+        /// Set if this member may have lost acknowledged writes (its history is "in doubt"). Once the log is durable up
+        /// to this zxid, the member has all those writes again.
         proves_at: Option<Zxid>,
     },
 }
@@ -98,7 +100,7 @@ impl Following {
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
             panic!("a learner starts serving once");
         };
-        // Resume digest checks. By UPTODATE, every transaction that the leader's fuzzy snapshot overlaps has arrived.
+        // Resume digest checks. By UPTODATE, all transactions that a fuzzy snapshot may partly include have arrived.
         cx.core.pipeline_mut().end_fuzzy();
         cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfiguring::write_config_znode(cx);
@@ -134,14 +136,15 @@ impl Following {
         if self.reconfiguration.is_leaving() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
     }
 
-    /// Reconnects to the same leader, without an election, to request a snapshot because its records do not match the
-    /// local history.
+    /// Reconnects to the same leader, without an election, and requests a snapshot. This is needed when the leader's
+    /// records do not match the local history.
     ///
-    /// An election is avoided because it could start an endless cycle. A follower requests a snapshot by hiding its
-    /// history from the leader, and then does not count towards the quorum that establishes an epoch. The current
-    /// leader already has that quorum, but a newly elected leader might need this server for it. Seed 452268 of the
-    /// simulator showed the cycle with only two members left. If this server hid its history, the new leader got no
-    /// quorum. If it showed its history, synchronization failed again. The two failures kept alternating.
+    /// An election could start an endless cycle. A follower requests a snapshot by hiding its history from the leader,
+    /// and then does not count towards the quorum that establishes an epoch. That does not matter to the current
+    /// leader, whose epoch is established. But a newly elected leader may need this server for its quorum, for example
+    /// if only two members are left. If this server then hides its history, the new leader gets no quorum. If it shows
+    /// its history, synchronization fails again. These two failures would alternate forever (seed 452268 of the
+    /// simulator).
     pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
         cx.handover.request_snapshot_from(self.zab.leader());
         StepDown::because(format!("{why}: requesting a snapshot"))

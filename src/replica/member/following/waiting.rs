@@ -68,7 +68,8 @@ impl Waiting {
         Self { after_read: write.after_read, ..Self::new(write.connection, write.xid, write.op) }
     }
 
-    /// Stores the data that the response needs in addition to the leader's transaction.
+    /// Stores what is needed to build the response later and is missing from the leader's transaction: a more precise
+    /// error code, and the indexes of a multi's `create2` operations.
     pub(super) fn forwarded(self, refused: Option<ErrorCode>, create2s: Vec<u32>) -> Self {
         Self { refused, create2s, ..self }
     }
@@ -77,7 +78,8 @@ impl Waiting {
         self.connection
     }
 
-    /// Ends the open segment if the client has queued reads that must see the state just before this write.
+    /// Ends the current segment of the open batch if the client has queued reads that must see the state just before
+    /// this write. Those reads are then served from the tree version at the end of that segment.
     pub(super) fn begin_write(&self, core: &mut Core) {
         core.begin_write(self.connection, self.after_read);
     }
@@ -195,7 +197,7 @@ impl WaitingLines {
         (front.answer.is_none() && front.op != OpCode::SYNC && front.xid.0 == cxid).then_some(front)
     }
 
-    /// Removes and returns what [`Self::front`] finds.
+    /// Removes and returns the request that [`Self::front`] finds.
     pub(super) fn take_front(&mut self, session: SessionId, cxid: i32) -> Option<Waiting> {
         self.front(session, cxid)?;
         self.pop(session)

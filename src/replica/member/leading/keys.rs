@@ -31,7 +31,7 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Use => {
             tracing::info!(target: "ensemble", %zxid, "session password key activated, all members support it");
         }
-        // The key was already withdrawn, so close nothing. The transaction only informs a learner that missed it.
+        // Close no connections: this only repeats an earlier withdrawal, for a learner that missed it.
         KeyPlan::Withdraw if !was_in_use => {}
         KeyPlan::Withdraw => {
             tracing::info!(

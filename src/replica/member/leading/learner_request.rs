@@ -12,8 +12,8 @@ use crate::wire::quorum::ForwardedRequest;
 pub(super) struct LearnerRequest {
     request: ForwardedRequest,
     identities: Vec<Id<'static>>,
-    /// The session owner on whose behalf the request runs: normally the learner's link. [`Owner::MOVED`] or
-    /// [`Owner::BARRED`] makes the request fail.
+    /// The server that the request claims as the owner of its session: normally the forwarding learner, identified by
+    /// its link. The special values [`Owner::MOVED`] and [`Owner::BARRED`] make the request fail.
     owner: Owner,
 }
 

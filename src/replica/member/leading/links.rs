@@ -14,7 +14,7 @@ use crate::wire::quorum::{PacketReader, QuorumPacket};
 /// memory that an unknown peer on the quorum port can hold.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
-/// The open connections on the quorum port. Calls for other links do nothing.
+/// The open connections on the quorum port. The methods do nothing if they are given a link that is not open.
 #[derive(Default)]
 pub(super) struct Links {
     links: BTreeMap<LinkId, Link>,
@@ -177,7 +177,8 @@ impl Links {
         }
     }
 
-    /// Call this when a synchronization starts or ends (`None`). Records how many are in progress.
+    /// Call this when a learner's synchronization starts, and with `None` when it ends. Updates the metric that counts
+    /// the running synchronizations of that kind.
     pub(super) fn note_syncing(&mut self, core: &mut Core, link: LinkId, syncing: Option<SyncKind>) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         let before = std::mem::replace(&mut entry.syncing, syncing);

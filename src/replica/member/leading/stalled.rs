@@ -20,7 +20,7 @@ const FORWARDED_BYTES_MAX: usize = 64 << 20;
 
 /// A request that waits for log space.
 pub(super) enum Stalled {
-    /// From a shard, with the bodies of its batch.
+    /// A local client's request, with the buffer that holds the request bodies of its shard's batch.
     Local(Arc<Vec<u8>>, ClientRequest),
     /// From a learner's client.
     Forwarded(LinkId, LearnerRequest),

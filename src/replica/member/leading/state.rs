@@ -49,7 +49,8 @@ pub(crate) struct Leading {
     is_configuration_saved: bool,
     /// The step down that follows as soon as this server's configurations are saved.
     leaves: Option<StepDown>,
-    /// Creation times of records that are not yet durable locally, per batch. A quorum may commit them first.
+    /// For latency metrics: the last zxid and the record creation times of each batch that is not yet durable locally.
+    /// They are stored here because a quorum may commit the batch before the local disk has it.
     unlogged: VecDeque<(Zxid, Moments)>,
 }
 
@@ -60,8 +61,8 @@ enum Phase {
     /// Serves clients and creates transactions.
     Established,
     /// A reconfiguration designated another leader, and this server waits for its learners to leave. It creates no more
-    /// transactions, but keeps its clients. It has no clients if it inherited the reconfiguration from an earlier
-    /// leader.
+    /// transactions. If it was serving clients (`was_established`), it keeps them. If it inherited the reconfiguration
+    /// from an earlier leader, it never started serving.
     Retiring { was_established: bool },
 }
 
@@ -70,7 +71,7 @@ impl Leading {
     /// Starts leading after an election. This server may have won although its history is in doubt (it may have lost
     /// acknowledged writes). In that case it voted only after it had heard from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // A leader whose history is in doubt may lack acknowledged writes, so it must not overrule a longer history.
+        // A leader that may have lost acknowledged writes must not overrule a follower that has a longer history.
         options.is_counted = !doubt::is_in_doubt(cx);
         options.is_named = options.history != HistoryId::UNKNOWN;
         if !options.is_named {
@@ -139,7 +140,7 @@ impl Leading {
     }
 }
 
-/// Draws an id for the history of a leader that has none.
+/// Generates a random history id, for a leader whose history has no id yet.
 fn draw_history(cx: &Context<'_>) -> HistoryId {
     let time = cx.core.now().wall.0.cast_unsigned();
     let random = cx.options.seed ^ time.rotate_left(20) ^ cx.options.my_id.0.cast_unsigned();
@@ -233,7 +234,7 @@ impl Leading {
     }
 
     pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
-        // Pause session expiry while there is no lease. The shards then answer no pings, so no client could stay alive.
+        // Without a lease the shards answer no pings, so clients cannot keep sessions alive. Pause session expiry.
         let now = cx.now();
         match cx.lease.track_gap(now, cx.options) {
             Gap::None => {}
@@ -388,7 +389,7 @@ impl Leading {
     /// Performs all pending actions.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.set_saving(cx.configurations.is_saving());
-        // The key is in use if the newest or the committed state has it, because passwords can come from either.
+        // Session passwords may come from the newest or the committed state, so check both for the password key.
         let is_in_use = cx.core.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
         self.zab.set_key_in_use(cx.now(), is_in_use);
         while let Some(action) = self.zab.poll() {
@@ -536,8 +537,9 @@ impl Leading {
         Ok(())
     }
 
-    /// Processes a forwarded request, or queues it until the log has space. Unlike a local request it also waits on a
-    /// full disk, because even an error response needs a transaction.
+    /// Processes a forwarded request, or queues it until the log has space. Unlike a local request, a forwarded request
+    /// waits even if the disk is full. The leader cannot reject it then, because an error reaches the learner as a
+    /// transaction, which needs log space too.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let is_ready = || !self.is_deciding() || primary::has_room_for_write(cx.core, &learner.as_request());
         if !self.stalled.holds_up(Origin::Learner(link)) && is_ready() {
@@ -661,9 +663,10 @@ impl Leading {
 
     /// Call this after each request. A reconfiguration ends its batch, because later records need a different quorum.
     ///
-    /// The proposal is sent without waiting for this server to save the configuration. This is a risk if the save fails
-    /// and the new configuration has no quorum without this server. The members that acknowledged the proposal then
-    /// cannot elect a leader until this server's save succeeds.
+    /// The leader sends the proposal without waiting until it has saved the new configuration itself. This has a known
+    /// risk. Suppose that the leader's save fails, and that the new configuration has no quorum without this server.
+    /// The members that acknowledged the proposal then cannot elect a leader until this server has saved the
+    /// configuration.
     fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
         let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };
         if let Some(zxid) = cx.core.open().last() {
@@ -710,8 +713,8 @@ impl Leading {
     }
 
     /// Answers the client that asked for a reconfiguration, once this server and a quorum of the new configuration have
-    /// saved that configuration. If the leader is about to step down, it waits only for its own save. By then its
-    /// learners have left, or the wait for them has timed out.
+    /// saved that configuration. A planned step down waits only for this server's own save, not for the quorum. When a
+    /// step down is planned, the learners have already left, or the wait for them has timed out.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

@@ -6,9 +6,9 @@
 //!
 //! - Without `reconfigEnabled`, only members may follow.
 //! - With `reconfigEnabled`, strangers may follow, because a server must follow before `reconfig` adds it. The leader
-//!   ignores the client identities that a stranger forwards. It cannot verify them, and the stranger could forge them
-//!   from the digests in the ACLs that it has received. A client with credentials gets "session moved" and connects to
-//!   another server.
+//!   ignores the client identities that a stranger forwards, because it cannot verify them. The stranger could have
+//!   forged them from the digests in the ACLs that it has received. A stranger's client that has authenticated
+//!   therefore gets "session moved", and connects to another server.
 //! - A stranger can use only sessions that have no other owner, and close only sessions that it created. Otherwise it
 //!   could take over the sessions, and thus the locks, of all other clients.
 //! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super
@@ -18,8 +18,8 @@
 //! `reconfig` adds the server, and begin when it removes the server.
 //!
 //! A member may connect from an address that is not in its `server.N` line: behind NAT, in Docker, with Kubernetes
-//! service names, or on a multi-homed host. So the line matters only if two servers with the same id connect from
-//! different addresses ([`is_taken`]):
+//! service names, or on a multi-homed host. So the leader compares a connection's address with that line only if two
+//! servers with the same id connect from different addresses ([`is_taken`]):
 //!
 //! - A new connection from a configured address always replaces the existing connection.
 //! - A new connection from any other address is rejected if the server on the existing connection is following, or is
@@ -39,9 +39,9 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{Leader, Strangers};
 
-/// The server id that a new connection claims in its first packet, if a server with that id is already connected from
-/// another address. A member that has changed its address is not affected, because its old connection is closed or has
-/// been silent for a tick, and so no longer counts as connected.
+/// Returns the server id that a new connection claims in its first packet, if a server with that id is already
+/// connected from another address. A member that has merely changed its address causes no such conflict. Its old
+/// connection is closed or has been silent for a tick, and so no longer counts as connected.
 pub(super) fn contested(
     zab: &Leader,
     links: &Links,
@@ -99,8 +99,9 @@ pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
     zab.stranger(link).is_some() && cx.strangers() != Strangers::Accepted
 }
 
-/// Removes untrusted identities from a stranger's request. Returns false if the request must be dropped, because a
-/// response would reach the session's real client on another server.
+/// Removes untrusted identities from the request of a stranger (a server that is in no configuration). Returns false if
+/// the request must be dropped without a response. That is the case if the stranger may not use the session, and an
+/// error response would reach the session's real client on another server.
 pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &mut LearnerRequest) -> bool {
     let Some(server) = zab.stranger(link) else { return true };
     if cx.strangers() == Strangers::Accepted {

@@ -66,7 +66,7 @@ fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_th
             world.run(200);
             world.check_all_is_gone();
             let tree = world.servers[&3].published_version();
-            // The other clients account for three transactions, and the close for one or five.
+            // The other clients create three transactions. The close takes one with Apache learners, otherwise five.
             assert_eq!(tree.zxid().0 - before.0, if are_apaches { 4 } else { 8 });
             for (other, _) in &others {
                 let made = tree.znode(&format!("/by-{other}-beside-{id}")).expect("others are served").stat().czxid;

@@ -136,7 +136,8 @@ fn a_learners_client_that_waits_for_room_holds_up_its_own_server_only() {
     assert!(world.servers[&1].core().pipeline().view().znode("/waits").is_some());
 }
 
-/// A session moves while its request waits, is served on the other server, and returns.
+/// A forwarded request waits for log space. Meanwhile its session moves to another server and back. The leader must not
+/// execute the request.
 #[test]
 fn what_waits_for_room_is_refused_when_its_session_has_been_elsewhere_meanwhile() {
     let mut world = led();

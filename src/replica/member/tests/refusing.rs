@@ -92,7 +92,8 @@ fn its_data_is_everybodys_if_it_is_up_in_time() {
     }
 }
 
-/// Server 1 was down while the other two lost their disks. `terms` is the number of leaders before the loss.
+/// Servers 2 and 3 lose their disks while server 1 is down, and form a new ensemble. Server 1 must refuse to follow it
+/// and keep its data. `terms` is the number of leaders that the ensemble had before the loss.
 #[test]
 fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
     for terms in [1, 2] {
@@ -162,8 +163,8 @@ fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     }
 }
 
-/// The leader has no history id, and its followers share the id of a younger history. The leader must not adopt their
-/// id, or they would mistake its records for a continuation of their own history.
+/// The leader has no history id. Its followers both have the id of an unrelated, younger history. The leader must not
+/// adopt that id, or the followers would mistake the leader's records for a continuation of their own history.
 #[test]
 fn a_leader_without_a_history_id_does_not_take_that_of_a_younger_history() {
     let younger = HistoryId::beginning_at(1 << 41, 1);

@@ -1,4 +1,5 @@
-//! Sessions with several connections, on every pair of members: 1 may be an observer, 2 follows, 3 leads.
+//! Sessions that move from one connection to another, tested on every pair of members. Server 3 leads, server 2
+//! follows, and server 1 may be an observer.
 
 use super::*;
 use crate::session::password;
@@ -48,7 +49,8 @@ impl World {
         self.is_closed_at_once(id, connection) || self.told.get(&id).into_iter().flatten().any(is_left)
     }
 
-    /// Like `is_closed`, but the close must not wait for the client's next request or for a tick.
+    /// Whether a server's shard was instructed to close this connection immediately. Unlike `is_closed`, this excludes
+    /// a close that waits for the client's next request or for a tick.
     fn is_closed_at_once(&self, id: i64, connection: ConnectionId) -> bool {
         let is_displaced = |message: &ToShard| matches!(message, ToShard::Displaced(told) if *told == connection);
         self.told.get(&id).into_iter().flatten().any(is_displaced)
@@ -161,9 +163,9 @@ fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
     assert!(matches!(kinds[..], [ReplyKind::Answer(_), ReplyKind::Last(_)]), "{kinds:?}");
 }
 
-/// Without a lease, a leader's shards answer no client, so clients cannot keep their sessions alive. Apache's leader
-/// keeps answering, and its clients keep their sessions. So time without a lease must not count against sessions here
-/// either.
+/// Without a lease, a leader's shards answer no client, so clients cannot keep their sessions alive. In the same
+/// situation an Apache leader keeps answering, and no session expires. To match that, time without a lease must not
+/// count towards a session's timeout.
 #[test]
 fn time_without_a_lease_does_not_count_against_sessions() {
     let mut world = World::new();
@@ -175,7 +177,7 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session had 3 s left at the lease's expiry. The extension is rounded down to ticks, so over 1 s remains.
+    // The session had 3 s left when the lease expired. That time is restored in whole ticks, so over 1 s remains.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to come back");
     world.run(6_000);
