@@ -6,12 +6,12 @@
 //! - `votes` holds the votes of this round. `established` holds the votes of servers that have a leader, from any
 //!   round.
 //! - A round ends in one of two ways. Either a quorum supports the proposal and no better vote arrives within
-//!   `finalizeWait`, or a quorum already has a leader that confirms that it leads.
+//!   `finalizeWait`, or a quorum already has a leader and that leader's own notification has the state `Leading`.
 //! - A server that has a leader answers looking servers, and joins no election until [`Election::start`].
 //!
-//! Bounds: each table has one vote per voter. At most one message per peer is queued, and [`SENDS_MAX`] in total. A
-//! newer message replaces the older one (as in `QuorumCnxManager`, whose queues hold one). If there are too many, the
-//! oldest is dropped.
+//! Memory is bounded. Each table of votes has one entry per voter. At most one message per peer is queued: a newer
+//! message replaces the older one, as in `QuorumCnxManager`. If [`SENDS_MAX`] messages are queued in total, the oldest
+//! is dropped.
 //!
 //! Deliberate differences from `FastLeaderElection`:
 //! - The server's own vote counts at once, without passing through a queue.
@@ -43,7 +43,8 @@ use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 /// Maximum number of queued messages. It exceeds the number of members, so only unknown peers can fill the queue.
 const SENDS_MAX: usize = 1024;
 
-/// Delay before asking again when a leader is reported but its followers do not agree yet.
+/// Maximum delay before this server resends its vote, after a peer has reported a leader that this server cannot join
+/// yet. The replies show whether a quorum follows that leader by then.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
@@ -102,7 +103,8 @@ pub struct Outcome {
     pub vote: Vote,
     /// The servers whose votes formed the quorum.
     pub supporters: BTreeSet<ServerId>,
-    /// The leader's epoch as reported by a quorum of other servers that already have this leader, or 0.
+    /// The leader's epoch, if this server joins a leader that a quorum of other servers already has, and 0 otherwise.
+    /// The value comes from those servers' votes.
     pub reported_epoch: Epoch,
 }
 
@@ -132,7 +134,8 @@ pub struct Election {
     /// The committed configuration and its text.
     membership: Arc<Membership>,
     text: String,
-    /// A newer configuration that is proposed but not committed: quorums are needed in both.
+    /// A newer configuration that is proposed but not committed. While it is set, a candidate needs a quorum in both
+    /// this configuration and the committed one.
     last_seen: Option<Arc<Membership>>,
     /// The voters of the committed and the proposed configuration (`getCurrentAndNextConfigVoters`).
     voters: BTreeSet<ServerId>,
@@ -167,8 +170,8 @@ pub struct Election {
     /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
     reminded: BTreeSet<ServerId>,
     /// The peers in an older round that were already sent this server's proposal, each with its round. A peer gets the
-    /// proposal only once per round. The limit matters if the peer does not know this server as a voter. Such a peer
-    /// stays in its old round and replies, so without the limit the two would answer each other forever.
+    /// proposal only once per round. Without this limit, two servers could answer each other forever: a peer that does
+    /// not know this server as a voter replies to every vote, but never leaves its old round.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -285,7 +288,7 @@ impl Election {
         self.told.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
-            // Undo an early decision: the peer is reachable again and may propose a better candidate.
+            // Cancel a pending skip of `finalizeWait`: the peer is reachable again and may propose a better candidate.
             self.evaluate(now);
         }
     }
@@ -541,8 +544,8 @@ impl Election {
     /// Counts the vote of an observer that the proposed configuration makes a voter. Such an observer stops looking as
     /// soon as it sees a candidate's own vote, so its last notification may have the state `Observing`. Ignoring that
     /// notification would cause a deadlock: the candidate waits for the observer's vote, and the observer waits for the
-    /// candidate to lead (seed 947 of the simulator). A voter of the committed configuration that joins as an observer
-    /// does not count.
+    /// candidate to lead (seed 947 of the simulator). An `Observing` notification is still ignored if its sender is a
+    /// voter in the committed configuration.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if !self.membership.is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
             self.votes.insert(from, vote);
@@ -550,10 +553,10 @@ impl Election {
         }
     }
 
-    /// Switches to a later round after a vote without a candidate arrived from that round. The sender is a joining
-    /// server, which may not vote for itself before its configuration is committed. It may therefore need this server's
-    /// vote to find a candidate. If this server stayed in its own round, each server would wait forever for the other
-    /// to switch.
+    /// Switches to a later round after a vote without a candidate arrived from that round. The sender is a server that
+    /// a reconfiguration is adding. It may not vote for itself until that reconfiguration is committed, so it may need
+    /// this server's vote to find a candidate. If this server stayed in its own round, each server would wait forever
+    /// for the other to switch.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -582,7 +585,7 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // If we have no candidate, adopt the sender's. Apache would drop our reply otherwise, and miss our round.
+            // With no candidate, adopt the sender's. Apache drops a vote without one, and would not learn our round.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -606,8 +609,9 @@ impl Election {
         has_none || candidate.is_better_than(proposal, &self.membership)
     }
 
-    /// Returns the candidate of `vote`. Returns this server instead if it is a voter only in the proposed configuration
-    /// and has a longer history.
+    /// Returns the candidate that this server considers after receiving `vote`, which is normally the candidate named
+    /// in `vote`. It can be this server itself, if this server is a voter only in the proposed configuration and has a
+    /// longer history than that candidate.
     ///
     /// A server that is a voter only in the proposed configuration begins without a candidate, as in Apache's
     /// `getInitId`. But it may have logged the reconfiguration record, while the leader that proposed the record has
@@ -650,7 +654,7 @@ impl Election {
                 return;
             }
         }
-        // Add this round's votes to `established` too, so that followers of all rounds count together (ZOOKEEPER-1732).
+        // Votes of every round, including this one, go into `established` and count together (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
         if self.is_following(&supporters) && self.leads_itself(&self.established, &vote) {
@@ -664,9 +668,9 @@ impl Election {
         self.evaluate(now);
     }
 
-    /// Whether the leader itself confirms that it leads (`checkLeader`). Without this check, servers could keep
-    /// electing a crashed leader. If `vote` names this server as leader, the vote must instead be from this server's
-    /// current round.
+    /// Whether the leader named in `vote` has itself reported that it leads (`checkLeader`). Without this check,
+    /// servers could keep electing a crashed leader. If `vote` names this server, there is no such report to check. The
+    /// result is then true only if `vote` is from this server's current round.
     fn leads_itself(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> bool {
         if vote.leader == self.options.my_id {
             return vote.election_epoch == self.round;
@@ -678,7 +682,8 @@ impl Election {
         votes.iter().filter(|(_, other)| vote.agrees_with(other)).map(|(id, _)| *id).collect()
     }
 
-    /// A quorum of the committed configuration and of the proposed one (`getVoteTracker`, `SyncedLearnerTracker`).
+    /// Whether `supporters` form a quorum of the committed configuration, and also of the proposed one if there is one
+    /// (`getVoteTracker`, `SyncedLearnerTracker`).
     fn is_quorum(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) && self.last_seen.as_deref().is_none_or(decides)

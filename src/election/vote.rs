@@ -11,7 +11,8 @@ pub struct Vote {
     pub leader: ServerId,
     /// The last zxid in the candidate's log when it was proposed.
     pub zxid: Zxid,
-    /// The epoch of the candidate's history; once it is established, the epoch that it leads (ZOOKEEPER-1732).
+    /// The epoch of the candidate's history. Once the candidate is the established leader, this is the new epoch that
+    /// it leads (ZOOKEEPER-1732).
     pub peer_epoch: i64,
     /// The round in which the vote was given.
     pub election_epoch: i64,
@@ -49,8 +50,8 @@ impl Vote {
     ///
     /// During an election, candidate, epoch, zxid and round must match. Between servers that have a leader, zxid and
     /// round are ignored, because each server keeps the values of the election in which it joined (ZOOKEEPER-1805). The
-    /// epoch is ignored too if one vote has the unversioned format, which cannot report the established epoch
-    /// (ZOOKEEPER-1732).
+    /// epoch is ignored too if exactly one of the votes has the old, unversioned notification format. That format
+    /// cannot report the epoch that the leader established (ZOOKEEPER-1732).
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         if self.leader != other.leader {
             return false;

@@ -12,10 +12,10 @@
 //!   writes that this server lost still exist anywhere, one of those voters has them.
 //! - A leader exists: the server follows it. After synchronization, the server's history counts as complete.
 //!
-//! A non-voter does not listen, because it cannot affect an election. It starts listening if it becomes a voter during
-//! an election, by receiving a newer configuration from another server.
+//! A non-voter does not listen, because it cannot affect an election. During an election, it may receive a newer
+//! configuration that makes it a voter. It then starts listening.
 //!
-//! Data of epoch 0 was written by a standalone server, so no quorum has acknowledged it.
+//! Data of epoch 0 does not count as ensemble data. A standalone server wrote it, so no quorum has acknowledged it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,8 @@ use crate::ids::{Epoch, ServerId, Zxid};
 use crate::time::Instant;
 use crate::wire::election::{Notification, ServerState};
 
-/// How long a new ensemble waits for members that do not answer, as a multiple of `finalizeWait` (2 s by default).
+/// How long a new ensemble waits for members that do not answer, as a multiple of `finalizeWait`. With the default
+/// `finalizeWait` of 200 ms, the ensemble waits 2 s.
 const PATIENCE_WAITS: u32 = 10;
 
 /// The answers of the other servers.
@@ -82,8 +83,9 @@ impl Election {
         self.pledge = None;
     }
 
-    /// Called after a configuration change. Returns true if this server cannot prove that its history is complete, and
-    /// the change made it a voter or a non-voter. The election must then begin again.
+    /// Call this after a configuration change, with `had_vote` set if this server was a voter before it. Returns
+    /// whether the election must begin again. That is the case if this server cannot prove that its history is
+    /// complete, and has just gained or lost the right to vote.
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
@@ -125,7 +127,7 @@ impl Election {
         }
     }
 
-    /// The connection to `peer` is closed, so its last vote may be outdated.
+    /// Forgets the last vote of `peer` when its connection closes, because that vote may become outdated.
     pub(super) fn unhear(&mut self, peer: ServerId) {
         if let Some(listening) = &mut self.listening {
             listening.heard.remove(&peer);
@@ -152,7 +154,7 @@ impl Election {
             self.listening.as_mut().expect("it listens").vote_at = due;
             return;
         }
-        // A formerly standalone server's data also counts here, so that such a server wins against empty ones.
+        // Count data of epoch 0 too, so that a formerly standalone server wins against servers without data.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;

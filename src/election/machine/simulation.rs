@@ -8,8 +8,9 @@
 //! does a follower whose leader does not lead. A leader with a quorum establishes a new epoch, and its followers adopt
 //! its history and that epoch. As in ZAB, the leader rejects a follower with a newer history.
 //!
-//! Checks: an established leader keeps every history that a quorum had. In the end, exactly one server leads and all
-//! others follow it. If there was no earlier leader, it has the best history among the servers that voted for it.
+//! The simulation checks three properties. An established leader has every history that a quorum ever had. In the end,
+//! exactly one server leads and all others follow it. The first leader has the best history among the servers that
+//! voted for it.
 
 use super::*;
 use crate::election::ElectionAction;

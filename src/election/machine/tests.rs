@@ -12,7 +12,7 @@ fn members(text: &str) -> Arc<Membership> {
     Arc::new(Membership::parse_text(text).unwrap())
 }
 
-/// `voters` participants with ids from 1, followed by the observers.
+/// Builds a configuration with `voters` participants, whose ids start at 1. The observers get the next ids.
 fn plain(voters: i64, observers: i64) -> Arc<Membership> {
     let line = |id: i64| {
         let role = if id > voters { "observer" } else { "participant" };
@@ -233,11 +233,12 @@ fn a_laggard_is_told_and_does_not_count() {
     assert!(!election.votes().contains_key(&ServerId(3)));
 }
 
-/// A voter answers all looking servers, but adopts a later round only from servers that it knows as voters.
+/// A voter answers every looking server, but switches to a later round only if it knows the sender as a voter. Two
+/// looking servers may therefore stay in different rounds. They must still stop answering each other.
 #[test]
 fn two_looking_servers_do_not_answer_each_other_forever() {
     let four = plain(4, 0);
-    // The cases are an observer, and a joining server that is a voter only in its own configuration file.
+    // Server 4 is first an observer, and then a joining server that only its own configuration lists as a voter.
     for (id, own) in [(4, plain(3, 1)), (4, four)] {
         let mut servers = [looking(1), started(options(id, own))];
         servers[1].start(at(1), Zxid::new(Epoch(1), 5), Epoch(1));
@@ -362,7 +363,7 @@ fn an_observer_votes_for_nobody_and_follows_the_quorum() {
     election.handle(at(1), ServerId(3), &says(Leading, 3, 5, 6));
     assert_eq!(outcome(&mut election), Some((3, Observing)));
     assert_eq!((election.state(), election.round()), (Observing, 6));
-    // A quorum of servers that are still looking is enough too. The observer's own vote does not count.
+    // The observer also accepts a leader chosen by a quorum of looking servers. Its own vote does not count.
     let mut election = looking(4);
     for (from, ms) in [(1, 1), (2, 2)] {
         election.handle(at(ms), ServerId(from), &says(Looking, 2, 5, 1));
@@ -406,7 +407,7 @@ fn a_leader_hears_of_voters_that_look_3109() {
 
 #[test]
 fn joining_needs_a_quorum_and_the_leaders_own_word() {
-    // 5 voters; we are 1, in round 1; the others are established in round 9.
+    // There are 5 voters. Server 1 is looking in round 1, and the others chose their leader in round 9.
     let mut election = started(options(1, plain(5, 0)));
     for from in [2, 3, 4] {
         election.handle(at(1), ServerId(from), &says(Following, 5, 9, 9));
@@ -622,7 +623,8 @@ fn one_vote_does_not_bring_a_configuration_that_no_leader_can_replace() {
     assert!(takes(0, version(2 + Epoch::LEAP_MAX)), "a new server may join any ensemble");
 }
 
-/// A member that was away for long may follow an epoch far beyond its own, if more than one server reports it.
+/// A member that was away for a long time may follow a leader whose epoch is far beyond its own, but only if a quorum
+/// reports that epoch. The election's outcome therefore carries the epoch that the quorum reported.
 #[test]
 fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
     let reported = |votes: &[(i64, ServerState, i64, i32)]| {
@@ -687,7 +689,7 @@ fn who_is_designated_is_followed_without_an_election_and_may_fail() {
         });
         let outcome = outcome.expect("it is decided");
         assert_eq!((outcome.leader, outcome.role, outcome.vote.zxid), (ServerId(leader), role, Zxid::new(Epoch(1), 9)));
-        // A looking peer receives this role, with the same epoch that the leader's other servers report.
+        // The reply to a looking peer carries this server's new role and the leader's established epoch.
         election.established(Epoch(2));
         let other = if my_id == 1 { 2 } else { 1 };
         election.handle(at(0), ServerId(other), &says(Looking, other, 5, 1));
@@ -739,8 +741,8 @@ fn joins_the_later_round_of_a_voter_without_a_candidate() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// The observer does not know that the proposed configuration makes it a voter. The leader that proposed the
-/// configuration cannot win without the observer (seed 947 of the simulator).
+/// A proposed configuration makes an observer a voter, but the observer does not know that yet. Its vote must count
+/// anyway, because the server that proposed the configuration has no quorum without it (seed 947 of the simulator).
 #[test]
 fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     let mut observer = started(Options::new(ServerId(2), plain(1, 1)));
@@ -760,7 +762,8 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// An Apache server drops a vote without a candidate, and so never learns the sender's round.
+/// A joining server starts without a candidate. An Apache server drops a vote that has no candidate, and so never
+/// learns the joining server's round. The joining server therefore adopts a candidate even from an earlier round.
 #[test]
 fn a_joining_server_takes_the_first_candidate_even_of_an_earlier_round() {
     let mut election = growing(2);
@@ -788,6 +791,7 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
 }
 
 /// A voter that does not know the proposed configuration ignores candidates that are voters only in that configuration.
+/// Such a candidate may never get a quorum, so a server that supports it starts a new round after a timeout.
 #[test]
 fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
