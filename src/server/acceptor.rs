@@ -26,8 +26,8 @@ use super::shard::{Door, SharedCounts, ToShardInbox};
 /// How long to wait after a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// File descriptors that clients cannot use. The log, snapshots and peer connections need some at any time, and the
-/// server stops if the log cannot open a file.
+/// The number of file descriptors that are reserved for the server itself, so that clients cannot use them up. The log,
+/// snapshots and peer connections may need one at any time, and the server stops if the log cannot open a file.
 const FILES_RESERVED: u64 = 128;
 
 /// Minimum time between two warnings about clients rejected for lack of file descriptors.
@@ -124,9 +124,9 @@ impl Doorman {
         }
     }
 
-    /// Moves an existing port to a new address. This never adds a port, because a TLS port needs more settings than
-    /// just an address. The old port stays open until the new one is open, so that a wrong address in a reconfiguration
-    /// cannot lock out this server's clients.
+    /// Moves the plaintext or the TLS port to a new address. If this server does not have that port, the address is
+    /// ignored, because enabling TLS, for example, needs more settings than an address. The old port stays open until
+    /// the new one is open, so that a wrong address in a reconfiguration cannot lock out this server's clients.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
@@ -194,8 +194,8 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The number of open files up to which clients are accepted: the process's limit minus a reserve for the server's
-    /// own files. The reserve is at most a quarter of the process's limit.
+    /// New clients are rejected once the process has more open files than this. The value is the process's limit minus
+    /// a reserve for the server's own files. The reserve is at most a quarter of the process's limit.
     fn files_with_clients(&self) -> u64 {
         self.files - FILES_RESERVED.min(self.files / 4)
     }

@@ -1,9 +1,10 @@
 //! Buffers a stream in an anonymous file when it is produced faster than it is received.
 //!
 //! A snapshot is serialized from one version of the tree. That version keeps its data in memory even after later writes
-//! have replaced the data, so it must be released soon. But a learner may need minutes to receive the snapshot. So the
-//! snapshot is serialized at full speed, and the unsent part goes to a file. A fast learner never needs the file. If
-//! the file system lacks anonymous files or free space, the stream is produced at the learner's pace.
+//! have replaced the data, so the version must be released soon. But a learner may need minutes to receive the
+//! snapshot. So the snapshot is serialized at full speed, and the unsent part goes to a file. A fast learner never
+//! needs the file. If the file system lacks anonymous files or free space, the stream is produced at the learner's
+//! pace.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -40,7 +41,8 @@ pub(super) struct Backlog<'a> {
 }
 
 impl<'a> Backlog<'a> {
-    /// The file is created on demand on the file system of `folder`.
+    /// Creates an empty backlog that sends to `pieces`. Its buffer file is created only when needed, on the file system
+    /// of `folder`.
     pub(super) fn new(folder: &Path, pieces: &'a Sender<Piece>) -> Self {
         Self { pieces, first: None, folder: folder.to_owned(), file: None }
     }

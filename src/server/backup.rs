@@ -13,7 +13,8 @@ use crate::tree::Version;
 
 const PREFIX: &str = "snapshot.";
 
-/// One committed version of the tree and its sessions. It retains that version's memory while writes continue.
+/// One committed version of the tree and its sessions. The data of that version stays in memory as long as the backup
+/// exists, even if later writes replace it.
 pub struct Backup {
     version: Version,
     sessions: Vec<(SessionId, i32)>,

@@ -1,8 +1,9 @@
 //! Warns about a slow disk (`fsync.warningthresholdms`), even while an operation hangs.
 //!
-//! The log thread may be blocked in a system call for minutes and cannot log. So it stores when each disk operation began ([`DiskWatch`]),
-//! and the replica checks this at every tick ([`HangWatch`]). The log thread itself reports operations that have ended
-//! ([`SlowOperations`]). Only the replica counts them for `zk_fsync_threshold_exceed_count`. Operations that overlap in time count
+//! The log thread may be blocked in a system call for minutes, and cannot print a warning during that time. So it
+//! stores the start time of each disk operation ([`DiskWatch`]), and the replica checks that time at every tick
+//! ([`HangWatch`]). The log thread itself warns about slow operations that have ended ([`SlowOperations`]). The replica
+//! counts both kinds of slow operation in `zk_fsync_threshold_exceed_count`. Operations that overlap in time count
 //! once, because one stall of the disk delays all of them.
 //!
 //! The callers supply the time, so that the simulator can run this code.
@@ -15,7 +16,7 @@ use crate::ids::Zxid;
 use crate::storage::disk::Took;
 use crate::time::Instant;
 
-/// Minimum time between two warnings, because a slow disk is slow for every batch.
+/// Minimum time between two warnings. Without it, a slow disk would cause a warning for every batch.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of the log thread's disk. It is only used for warnings and health checks, so it needs no memory ordering.
@@ -45,8 +46,8 @@ impl DiskWatch {
 #[derive(Debug)]
 pub struct HangWatch {
     threshold: Duration,
-    /// The start time of the last operation that caused a warning, and the duration at which it causes the next
-    /// warning.
+    /// The last hanging operation that caused a warning. The first value is its start time. The second is how long it
+    /// must have lasted before the warning is repeated.
     told: Option<(u64, Duration)>,
     /// Operations that began before this instant belong to a stall that was already counted.
     counted_until: Instant,
@@ -93,8 +94,8 @@ pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The time span of the log core's last slow step, until that step is reported. If a slow write is reported first,
-    /// the span is cleared, because the same disk stall explains both delays.
+    /// The start and end of the log core's last slow step, kept until `settled` reports it. A slow log write that
+    /// completes before then clears this field. One disk stall explains both delays, so only the write is reported.
     step: Option<Range<Instant>>,
 }
 
@@ -104,7 +105,7 @@ impl SlowOperations {
         Self { threshold, quiet_until: Instant::default(), unsaid: 0, step: None }
     }
 
-    /// Compares as Apache does: in whole milliseconds, and strictly greater.
+    /// Whether `took` exceeds the threshold. As in Apache ZooKeeper, both are rounded down to whole milliseconds first.
     fn is_above(&self, took: Duration) -> bool {
         took.as_millis() > self.threshold.as_millis()
     }
@@ -155,7 +156,8 @@ impl SlowOperations {
         Some(span)
     }
 
-    /// If a warning is due, returns the number of slow operations that were not logged since the last warning.
+    /// Rate-limits the warnings. Returns `None` if the last warning is too recent for another one. Otherwise returns
+    /// the number of warnings that were suppressed since then.
     fn take_warning(&mut self, now: Instant) -> Option<u64> {
         if now < self.quiet_until {
             self.unsaid += 1;

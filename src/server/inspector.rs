@@ -49,7 +49,7 @@ impl Inspector {
     /// The server's health. This costs the server's threads nothing, and does not wait for them.
     pub fn health(&self) -> Health {
         let shared = &self.shared;
-        // Read the clock first. Otherwise a delay here would make the lease look expired or a thread look late.
+        // Read the clock first. If it were read last, a delay here could make a healthy server look unresponsive.
         let now = clock::now();
         let health = shared.vitals.health(shared.lease.until(), now);
         let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shards[0].is_closed();

@@ -20,14 +20,14 @@ use crate::storage::apache::SnapWriter;
 use crate::storage::log::read_between;
 use crate::wire::quorum::put_committed;
 
-/// How many pieces a stream's thread may produce before they are sent. Each piece is about a megabyte.
+/// How many pieces a stream's thread may queue for sending. Each piece is about a megabyte.
 const PIECES_AHEAD: usize = 2;
 
 /// Size of one piece of a snapshot.
 const STATE_PIECE_BYTES: usize = 1 << 20;
 
-/// Maximum number of concurrent streams. Each needs a thread, a few megabytes and one of the executor's 64 inboxes. Any
-/// peer that reaches the quorum port can request a stream.
+/// Maximum number of concurrent streams. A limit is needed because any peer that reaches the quorum port can request a
+/// stream. Each stream takes a thread, a few megabytes and one of the executor's 64 inboxes.
 const STREAMS_MAX: usize = 32;
 
 /// The stream limit for a learner of this rank (voter, observer or unknown server). The learner gets a stream only

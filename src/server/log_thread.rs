@@ -1,7 +1,7 @@
-//! The log core's thread. It is pinned to a core, owns the disk and sleeps in its own io_uring.
+//! The thread that runs the log core. It is pinned to a CPU core, owns the disk and sleeps in its own io_uring.
 //!
-//! It takes commands from its inbox, steps the storage core, and sleeps until an operation completes or a command
-//! arrives. The core makes all decisions.
+//! The thread takes commands from its inbox, lets the log core run one step, and sleeps until a disk operation
+//! completes or a command arrives. The log core makes all decisions.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(super) enum Ended {
     Failed(StorageError),
 }
 
-/// Runs the storage core on the calling thread until it is closed or the disk fails. The caller reports a failure to
+/// Runs the log core on the calling thread until the core is closed or the disk fails. The caller reports a failure to
 /// the replica ([`LogMessage::Failed`]).
 pub(super) fn run(
     mut disk: Box<dyn Disk>,
@@ -51,7 +51,7 @@ pub(super) fn run(
     let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut completions = Vec::new();
     loop {
-        // This also makes the next command wake the thread. It fails only if the replica is gone, so exit then.
+        // After this call, any new command wakes the thread. The call fails only if the replica is gone.
         let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {
@@ -95,7 +95,7 @@ pub(super) fn run(
         {
             reporter.send(LogMessage::SlowDisk(span));
         }
-        // Do not pause if a batch is in the inbox: it would not wake this thread again, so the pause would delay it.
+        // Pause only if the inbox is empty. A batch that is already there would not interrupt the pause.
         if core.is_quiet()
             && inbox.is_empty()
             && let Some(rest) = core.rest()

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  start:  folder (lock, self test) ▶ recovery ▶ ports ▶ log thread ▶ replica ▶ shards ▶ acceptor
-//!  stop:   acceptor ▶ replica drains ▶ log marks all as durable ▶ shards flush responses
+//!  stop:   acceptor ▶ replica drains ▶ log records its durable end ▶ shards flush responses
 //! ```
 
 use std::net::SocketAddr;
@@ -54,10 +54,11 @@ const DOORMAN_INBOX_MAX: usize = 64;
 /// Capacity of the log thread's inbox, which must never fill up. The log thread blocks when the replica's inbox is
 /// full. If the replica could also block on the log thread's inbox, the two could deadlock.
 ///
-/// The capacity covers the worst case, a hanging disk. A follower then keeps appending one batch per turn, and so does
-/// a leader whose followers form a quorum without it. But the replica may only fill the disk space that the log has
-/// granted it, which is at most two segments. Each batch uses at least one block of that space, so there are at most as
-/// many batches as two segments have blocks. Few other commands can be pending. Unused capacity takes no memory.
+/// The capacity covers the worst case, a hanging disk. A follower then keeps sending one batch to this inbox per turn
+/// of its event loop. So does a leader whose followers form a quorum without it. But the replica only sends batches for
+/// which the log has granted it disk space, and that space is at most two segments. Each batch uses at least one disk
+/// block, so the number of blocks in two segments bounds the number of batches. The extra 1024 slots are for the few
+/// other commands. Unused capacity takes no memory.
 const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 
 /// Scheduler time slices for threads that share a core. A woken thread with a shorter slice runs at once, without
@@ -88,8 +89,9 @@ pub enum StartError {
     Thread(std::io::Error),
 }
 
-/// Entries per io_uring of an embedded server's executor. Some kernels count the rings as locked memory. With this
-/// depth a server locks at most 300 KiB, so the usual limit of 8 MiB (`ulimit -l`) is enough for more than 20 servers.
+/// Entries per io_uring of an embedded server's executor. Some kernels count io_uring queues as locked memory, which is
+/// usually limited to 8 MiB (`ulimit -l`). With this depth a server locks at most 300 KiB, so more than 20 servers fit
+/// within that limit.
 const EMBEDDED_RING_DEPTH: usize = 256;
 
 /// Whether a server has its process to itself.
@@ -171,8 +173,8 @@ fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> 
 
 /// Makes the limits on log records, transactions and proposals agree with each other.
 fn align_lengths(options: &mut Options) {
-    // A member must log any record that other servers accept. On a standalone server a request creates one record, or
-    // two if its session is upgraded to a global one.
+    // An ensemble member must be able to log any record that other servers accept. A standalone server only needs room
+    // for one request: one record, plus a second if the request upgrades a local session to a global one.
     let record_len = match &options.ensemble {
         Some(_) => options.storage.record_len_max,
         None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
@@ -360,7 +362,7 @@ fn spawn_executors(
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
             let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
             match replica {
-                // Use one task. Otherwise the shard's exit would drop the replica before it notifies other threads.
+                // Use one task, so that the shard's exit cannot drop the replica before it has notified other threads.
                 Some(replica) => drop(zip(replica(), shard).await),
                 None => shard.await,
             }

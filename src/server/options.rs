@@ -34,7 +34,7 @@ pub struct Options {
     pub snapshot_folder: PathBuf,
     /// Where the log is kept. This may be the snapshot folder.
     pub log_folder: PathBuf,
-    /// Random id for a new log in an empty folder.
+    /// A random number that becomes the log's id if the folder is empty and a new log is created.
     pub log_id: u64,
     /// Threads that help to decode a snapshot.
     pub recovery_threads: usize,
@@ -246,7 +246,8 @@ pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 /// Apache's default for `jute.maxbuffer`.
 pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
 
-/// Server-wide limit on the bytes of requests that wait for the disk, if there is enough memory.
+/// Server-wide limit on the bytes of requests that wait for the disk. On a machine with little memory,
+/// `WAITING_MEMORY_PART` sets a lower limit.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
 
 /// Requests that wait for the disk may use this fraction (1/n) of the memory. Unsent responses may use the same amount.
@@ -257,8 +258,8 @@ fn memory_for_waiting() -> usize {
     usize::try_from(memory / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
 }
 
-/// The [`ShardOptions::queued_bytes_max`] for this number of shards. The result is always large enough for the queued
-/// requests of several connections.
+/// The [`ShardOptions::queued_bytes_max`] for this number of shards. The result is at least 16 MiB, so that several
+/// connections can always queue requests.
 pub fn queued_bytes_max(shards: usize) -> usize {
     (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
 }
@@ -289,9 +290,9 @@ pub struct ShardOptions {
     /// Bytes of requests per shard that may wait for the disk. Beyond this limit, the shard stops reading from
     /// connections that would add more.
     pub queued_bytes_max: usize,
-    /// Maximum bytes of unsent responses and events per shard. A shard may exceed this limit while the total of all
-    /// shards stays within the sum of their limits. Beyond that, the shard closes its connection with the largest
-    /// backlog.
+    /// Each shard's share of the server-wide limit on the bytes of unsent responses, unsent events and incomplete
+    /// requests. A shard may exceed its share as long as the server as a whole stays within the limit. If both are
+    /// exceeded, the shard closes its connection with the largest backlog.
     pub held_bytes_max: usize,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,

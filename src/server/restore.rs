@@ -25,7 +25,8 @@ use crate::tree::{self, Version};
 /// The name of an upload that is not verified yet.
 const UPLOAD: &str = "restore.upload";
 
-/// The prefix of a verified file's name. The rest of the name encodes the [`Plan`].
+/// The name prefix of an upload that has been verified. The rest of the name encodes the ids that were chosen for this
+/// restore ([`Plan`]), so that an attempt after a crash uses the same ids.
 const STAGED: &str = "restore.staged.";
 
 /// The file may be at most this fraction (1/n) of the free memory. Verification builds a second tree, which is larger
@@ -49,7 +50,7 @@ pub enum RestoreError {
     Storage(#[from] StorageError),
 }
 
-/// Where and how a server stages a file.
+/// The settings for staging a snapshot file, that is, for saving and verifying it before it is installed.
 #[derive(Clone, Debug)]
 pub struct Staging {
     /// The folder with the snapshots and epochs. The uploaded file is staged in its parent folder, `dataDir`.
@@ -111,7 +112,7 @@ pub fn finish(options: &Options) -> Result<Option<Outcome>, RestoreError> {
     let Some((path, plan)) = staging.staged()? else { return Ok(None) };
     let outcome = install(options, &path, plan)?;
     files::remove(&path)?;
-    // Return the freed memory to the system: recovery rebuilds the tree on other threads, which cannot reuse it.
+    // Return freed memory to the system. Recovery runs next, on other threads that could not reuse that memory.
     process::give_back_memory();
     Ok(Some(outcome))
 }

@@ -1,4 +1,5 @@
-//! Runs import and export on the server's real folders. The logic is in `storage::apache`.
+//! Imports Apache ZooKeeper's data into this server's data folder ("our folder"), and exports it back. This module
+//! opens the real folders; the logic is in `storage::apache`.
 
 use std::io;
 use std::path::PathBuf;
@@ -47,14 +48,16 @@ pub enum TakeoverError {
     Read(ReadError),
 }
 
-/// The result of comparing both folders.
+/// The result of comparing this server's data folder with Apache's.
 #[derive(Clone, Copy, Debug)]
 pub struct Judged {
-    /// Which folder to use. If the decision is for our folder, it is already saved in the `origin` file.
+    /// Which folder to use. A decision for this server's own folder has already been saved in that folder's `origin`
+    /// file.
     pub decision: Decision,
     /// The summary of Apache's folder.
     pub apache: Standing,
-    /// The end of our history. `None` if our folder has no data or was not read.
+    /// Where the transaction history in this server's own folder ends. `None` if that folder has no data or was not
+    /// read.
     pub own: Option<OwnEnd>,
 }
 
@@ -92,8 +95,9 @@ impl ApacheFolders {
     }
 }
 
-/// Decides whether to use our folder or Apache's. Returns `None` if Apache's folder has no data. With `wants_end`,
-/// reads [`Judged::own`] even if the decision does not need it.
+/// Decides whether to use this server's own data folder or Apache's. Returns `None` if Apache's folder has no data. If
+/// `wants_end` is set, the own folder is always read to fill in [`Judged::own`], even if the decision is clear without
+/// it.
 ///
 /// # Errors
 /// If either folder cannot be read.
@@ -168,7 +172,7 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     };
     import::install(disk, import, &recovered.log, options.storage.clone(), log_ids, &mut progress)
         .map_err(TakeoverError::Own)?;
-    // Return the freed memory to the system: recovery rebuilds the tree on other threads, which cannot reuse it.
+    // Return freed memory to the system. Recovery runs next, on other threads that could not reuse that memory.
     process::give_back_memory();
     Ok(())
 }
@@ -180,8 +184,8 @@ pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
     folder::Options { tree: options.tree, damage, trusts_empty }
 }
 
-/// Exports our folder in Apache's formats. The callback `finish` must replace the folders in `old` with the new files.
-/// Afterwards the export is recorded in the `origin` file.
+/// Exports this server's data in Apache's formats to `target`. The callback `finish` must then replace Apache's
+/// previous folders (`old`) with the new files. Afterwards the export is recorded in the `origin` file.
 ///
 /// # Errors
 /// If our folder is in use or damaged, or the new files cannot be written.

@@ -263,7 +263,7 @@ fn the_operator_is_told_how_long_everything_took() {
         };
         (1..=GETS).for_each(|xid| put_read(&mut out, xid, OpCode::GET_DATA, "/"));
         (GETS + 1..=GETS + SETS).for_each(|xid| put_set(&mut out, xid));
-        // These requests follow the writes, so they are answered together with them.
+        // These requests must wait for the writes before them, and are answered when those complete.
         put_read(&mut out, GETS + SETS + 1, OpCode::GET_DATA, "/");
         put_request(&mut out, Xid::PING.0, OpCode::PING, |_| ());
         put_read(&mut out, GETS + SETS + 2, OpCode::EXISTS, "/none");
@@ -304,7 +304,7 @@ fn the_operator_is_told_how_long_everything_took() {
         assert!(p50 <= p99 && p99 <= p999 && p999 <= max, "{name}: {p50} {p99} {p999} {max}");
         assert!(told[&format!("{name}_avg")] <= max, "{name}");
     }
-    // Each request is measured once, so Apache's metrics and `srvr` must match the per-operation metrics combined.
+    // Apache's metrics and `srvr` use the same samples as the per-operation metrics, so their maxima must agree.
     let longest = |names: &[&str]| names.iter().filter_map(|name| count(name)).fold(0.0, f64::max);
     let [reads_max, writes_max] = ["max_readlatency", "max_updatelatency"].map(|name| count(name).expect("told"));
     let of_reads = longest(&["op_getData_latency_max", "op_exists_latency_max", "op_ping_latency_max"]);
@@ -365,8 +365,8 @@ fn watched(folder: &std::path::Path) -> Options {
     options
 }
 
-/// With this limit, only one request at a time may wait for the disk. So each write is logged in a batch of its own,
-/// and all writes are answered in order. Reads that need not wait for a write are still served.
+/// With `queued_bytes_max` set to 0, only one request at a time may wait for the disk. So each write is logged in a
+/// batch of its own, and all writes are answered in order. Reads that need not wait for a write are still served.
 #[test]
 fn what_waits_for_the_disk_is_bounded_over_all_connections() {
     const CLIENTS: usize = 4;
@@ -507,8 +507,8 @@ fn grow(client: &TcpStream, children: usize) {
     }
 }
 
-/// In a large tree the shard looks up the znodes of many requests at once. Each response must be the same as for a
-/// single request, also directly after a write.
+/// In a large tree, the shard looks up the znodes of many pipelined requests at once. Each request must still get the
+/// response that it would get alone. For example, a read directly after a write must return the written data.
 #[test]
 fn requests_that_are_looked_for_together_are_answered_one_by_one() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -555,7 +555,8 @@ fn requests_that_are_looked_for_together_are_answered_one_by_one() {
     server.stop();
 }
 
-/// The number of children for which `getAllChildrenNumber` takes longest. The tree stores the count of a larger subtree.
+/// The number of children for which `getAllChildrenNumber` takes longest. Up to this size the server counts by visiting
+/// every child. For a larger subtree it reads a stored count.
 const SLOWEST_TO_COUNT: usize = crate::tree::LARGE as usize - 1;
 
 /// One client pipelines many slow requests. The other clients of its shard are served between them.
@@ -582,8 +583,9 @@ fn long_requests_of_one_client_let_the_others_in() {
     server.stop();
 }
 
-/// Like the previous test, but the slow reads follow a pending write. If the shard answered all of these reads as soon
-/// as the write completes, they would starve other clients. Each read must see the earlier writes, but no later ones.
+/// Clients pipeline slow reads that must wait for a pending write. When the write completes, the shard must not answer
+/// all of these reads in one go, because that would starve other clients. Each read must see the writes that its client
+/// sent before it, but none that the client sent after it.
 #[test]
 fn long_requests_behind_writes_have_their_turn_and_their_order() {
     const ROUNDS: i32 = 50;
@@ -648,8 +650,8 @@ fn a_client_that_never_stops_sending_lets_the_others_in() {
     flooding.join().expect("it ends with the server");
 }
 
-/// Many clients queue reads after writes that complete at the same time, and then read no responses. The server must
-/// not answer all of these reads at once, but only as many as a client is allowed to leave unread.
+/// Many clients pipeline reads that wait for the same write, and then never read their responses. When the write
+/// completes, the server must not answer all of these reads. It must stop at the limit on unsent responses.
 #[test]
 fn answers_behind_writes_are_made_as_they_are_taken() {
     const DATA: usize = 1_000_000;
@@ -781,7 +783,7 @@ fn a_part_that_panics_ends_the_server() {
     // The 20th disk write or sync panics, either while the log is prepared or during a client's request.
     options.fault = Some("panic:20".parse().expect("a fault"));
     let server = Server::start(options).expect("starts");
-    // The server may stop at any moment. It must report that, and not leave the caller waiting.
+    // The server may stop at any point of this exchange. The client must then get an error or EOF, not a timeout.
     let ask = || {
         let Ok(mut stream) = TcpStream::connect(server.address()) else { return };
         let mut out = Vec::new();

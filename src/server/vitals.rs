@@ -19,12 +19,12 @@ use crate::time::Instant;
 const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 
-/// A thread counts as stuck after this many ticks, which is the longest session timeout. All sessions have timed out by
-/// then, so restarting the server does no further harm.
+/// A thread counts as stuck if it has made no progress for this many ticks. The value equals the longest session
+/// timeout. All sessions have timed out by then, so restarting the server does no further harm.
 const STUCK_TICKS: u32 = 20;
 const STUCK_MIN: Duration = Duration::from_secs(5);
 
-/// See the module documentation.
+/// The latest signs of life from the shards, the replica and the log thread's disk. Health checks read them.
 #[derive(Debug, Default)]
 pub(super) struct Vitals {
     /// When each shard last ran its periodic work.
@@ -67,13 +67,14 @@ impl Vitals {
         }
     }
 
-    /// Publishes the replica's condition, unless a health check is reading the previous one. The replica must not wait
-    /// for that low-priority thread. Returns whether it was published.
+    /// Publishes the replica's condition, and returns whether that succeeded. It fails while a health check is reading
+    /// the previous condition, because the replica must not wait for the health check's low-priority thread.
     pub(super) fn try_publish(&self, condition: Condition, now: Instant) -> bool {
         self.replica.try_lock().map(|mut published| *published = (condition, now)).is_ok()
     }
 
-    /// The health at `now`, without zxid and connections. `lease` is the end of the server's lease.
+    /// The health at `now`. The caller fills in the zxid and the connection count. `lease` is the time until which an
+    /// ensemble member may serve clients (see `shard::lease`).
     pub(super) fn health(&self, lease: Instant, now: Instant) -> Health {
         let (condition, published) = self.replica.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let shards = self.shards.iter().map(|last| Instant(last.load(Ordering::Relaxed)));
@@ -124,7 +125,8 @@ const fn role(standing: Standing) -> Option<Role> {
     }
 }
 
-/// These problems leave a server ready: clients can still read, and must be able to delete znodes to free memory.
+/// Lists the problems that a health check reports without marking the server as not ready. Clients can still read
+/// despite these problems, and they must be able to connect and delete znodes to free memory.
 fn warnings(condition: &Condition) -> Vec<String> {
     let has_diverged = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
     let all = [

@@ -31,8 +31,8 @@ impl AdminRecorder {
         Self { queue, command, client: Arc::new(client) }
     }
 
-    /// Records that the command has started. This is for a command that can take effect even if the process exits
-    /// before the result is recorded.
+    /// Records that the command has started. `restore` needs this record, because it can take effect even if the
+    /// process exits before its result is recorded.
     pub fn invoked(&self) {
         self.record(Outcome::Invoked);
     }

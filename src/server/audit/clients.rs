@@ -20,8 +20,9 @@ pub(super) const REPEATED_BYTES_MAX: usize = 512;
 /// Ends a list that omits names.
 const OMITTED: &str = "...";
 
-/// For each connection slot (shard and slot number), the connection that last produced an audit line. The number of
-/// slots bounds the map, so it needs no cleanup.
+/// Remembers which user names were already logged. For each connection slot (shard and slot number), the map holds the
+/// connection that last produced an audit line. A new connection in a slot replaces the old entry, so the map needs no
+/// cleanup.
 #[derive(Default)]
 pub(super) struct Clients(HashMap<(u8, u32), Known>);
 
@@ -68,7 +69,8 @@ impl Clients {
     }
 }
 
-/// Lists the names that fit into [`REPEATED_BYTES_MAX`], and all new ones.
+/// Builds the client's description for an audit line. It lists as many user names as fit into [`REPEATED_BYTES_MAX`]. A
+/// name for which `is_new` returns true is listed even if it does not fit.
 fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client> {
     let (mut names, mut room, mut is_complete) = (Vec::new(), REPEATED_BYTES_MAX, true);
     for (id, name) in write.identities.iter().filter_map(|id| Some((id, user_name(id)?))) {

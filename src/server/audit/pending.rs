@@ -28,8 +28,8 @@ pub(super) const BYTES_MAX: usize = 128 << 20;
 pub(super) struct Request {
     pub(super) xid: Xid,
     pub(super) op: OpCode,
-    /// `None` for an unaudited request such as `sync`. It is tracked so that its response is not matched to another
-    /// request.
+    /// `None` for an unaudited request such as `sync`. Such a request is still tracked, so that its response is not
+    /// mistaken for the response to an audited request.
     pub(super) audited: Option<Audited>,
 }
 
@@ -62,8 +62,9 @@ impl Request {
 
 /// The unanswered requests of one connection.
 struct Backlog {
-    /// The number of abandoned requests that came before `requests`. It is needed to recognize their late responses.
-    /// Clients can repeat an xid, so such a response could otherwise be mistaken for the result of a later request.
+    /// The number of abandoned requests that came before `requests` and are still unanswered. That many responses are
+    /// skipped. Comparing xids would not be enough: a client can repeat an xid, so a late response could be mistaken
+    /// for the result of a later request.
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
@@ -120,8 +121,9 @@ impl Pending {
         self.abandon(now, is_overdue)
     }
 
-    /// Abandons requests if their total size exceeds [`BYTES_MAX`]. This has to visit all connections, so it frees at
-    /// least half of the bytes at once and is then not needed again soon.
+    /// If the pending requests exceed [`BYTES_MAX`], abandons those of the connections with the most pending bytes.
+    /// This is expensive, because it visits every connection. So it frees at least half of the pending bytes, to avoid
+    /// running again soon.
     pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
         if self.bytes <= BYTES_MAX {
             return Vec::new();

@@ -1,9 +1,10 @@
 //! The records that wait for the writer, bounded in bytes.
 //!
-//! A client that floods the queue must lose its own records, not those of others. So a record is added only if the
-//! queued records of its address take no more bytes than the queue still has free. The queued records of its session
-//! may take only half as many. As a result, one address can fill half of the queue, and one session a third. See
-//! Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
+//! A client that floods the queue must lose its own records, not those of others. So each client is limited relative to
+//! the queue's free space. The queued records of one client address may take at most as many bytes as are still free.
+//! The queued records of one session may take at most half of the free bytes. As a result, one address can fill half of
+//! the queue, and one session a third. See Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
+//! packet switches".
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

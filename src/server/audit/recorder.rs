@@ -33,8 +33,8 @@ pub(in crate::server) struct Recorder {
     pending: Pending,
     /// The records of this turn, in order.
     records: Vec<Record>,
-    /// The records for one segment of a published batch, each with the zxid by which it is then sorted. Empty between
-    /// segments.
+    /// A buffer in which `published` collects the records of one batch segment, to sort them by zxid. It is empty
+    /// between segments.
     unsorted: Vec<(Zxid, Record)>,
     /// When this turn began.
     now: Now,

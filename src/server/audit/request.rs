@@ -52,8 +52,8 @@ fn part_of_multi(part: MultiOp<'_>) -> Option<Operation> {
     }
 }
 
-/// Updates the operations of a request from its response: creates get the names of their new znodes, and a failed
-/// `multi` becomes one operation.
+/// Returns a request's outcome, and updates its operations from the response. Each create gets the actual path of its
+/// new znode. The operations of a failed `multi` are replaced by a single `Operation::Multi`.
 pub(super) fn conclude(op: OpCode, operations: &mut Operations, header: ReplyHeader, mut body: Reader<'_>) -> Outcome {
     let is_applied = match op {
         _ if header.err != ErrorCode::OK => Ok(false),

@@ -1,7 +1,7 @@
 //! The thread that formats and writes the audit log.
 //!
-//! The writer retries a failed write until it succeeds. A full disk therefore has the same effect as a blocked pipe:
-//! the queue fills up, and only the queue drops records.
+//! The writer retries a failed write until it succeeds, and never discards a record. A full disk therefore has the same
+//! effect as a blocked pipe: the queue fills up, and then drops new records.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -123,7 +123,7 @@ struct Writer {
     server_user: String,
     /// The lines for the next write.
     chunk: String,
-    /// The number of the queue's records in `chunk`.
+    /// The number of lines in `chunk`, not counting a line that reports dropped records.
     records: u64,
 }
 

@@ -106,8 +106,8 @@ impl Group {
         drop(session);
         end(server);
         drop(running);
-        // If this server was the leader, the other members are about to close their client connections. A write on such
-        // a connection would have an unknown outcome. So drop the sessions: new ones open only under a new leader.
+        // If this server led, the other members will soon close their client connections, and a write in flight would
+        // have an unknown outcome. So drop the handles' sessions. New ones open only once there is a leader.
         for node in &self.nodes {
             if let Some(running) = node.running().as_mut() {
                 running.session = None;
@@ -231,7 +231,7 @@ impl Node {
         request(session.client()).or_else(|error| self.check_not_failed().and_then(|()| Err(error.into())))
     }
 
-    /// Opens a new session. Waits up to `timeout`, because a server without a leader closes the connection.
+    /// Opens a new session. A server without a leader closes client connections, so this retries for up to `timeout`.
     pub(super) fn connect(&self, timeout: Duration) -> Result<Client, ErrorKind> {
         let one_attempt =
             Client::builder(&self.address.to_string()).connect_timeout(Duration::ZERO).retry_pause(RECONNECT_PAUSE);

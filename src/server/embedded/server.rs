@@ -14,8 +14,8 @@ use crate::server::node::Server;
 use crate::server::options::FRAME_BYTES_MAX;
 use crate::wire::stat::Stat;
 
-/// The highest version with which a znode can be created. The protocol creates znodes with version 0, and each further
-/// version takes one more operation in the transaction.
+/// The highest version with which a znode can be created. The protocol always creates a znode with version 0, so
+/// reaching version N takes N additional `setData` operations in the same `multi`.
 const CREATE_VERSION_MAX: i32 = 1000;
 
 /// An upper bound on the bytes that one operation needs in a request, besides its path and data.
@@ -146,7 +146,7 @@ impl ZookeeperServer {
     pub fn set(&self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
         let (data, failed) = (data.as_ref(), |kind| Error::new("set", path, kind));
         if new_version == 0 {
-            // The request would carry the expected version -1, which means "any version" in the protocol.
+            // The request would expect version `new_version - 1`, which is -1 and would match any version.
             return Err(failed(ErrorKind::BadVersion));
         }
         check_size(path, data, 1).map_err(failed)?;
@@ -237,7 +237,8 @@ impl fmt::Debug for ZookeeperServer {
     }
 }
 
-/// Rejects a request that is too long for the server, which would close the connection without giving a reason.
+/// Rejects a request that is too long for the server. If it were sent, the server would close the connection without
+/// giving a reason.
 fn check_size(path: &str, data: &[u8], operations: usize) -> Result<(), ErrorKind> {
     let len = data.len() + operations * (path.len() + OPERATION_OVERHEAD_BYTES);
     if len > FRAME_BYTES_MAX {

@@ -116,8 +116,8 @@ impl Storage {
         self.tree.close().map_err(|error| Error::new("close the storage in", self.directory.display(), error))
     }
 
-    /// Runs `change`, and makes sure that no disk operation is still in flight afterwards. The kernel cancels a
-    /// thread's operations when that thread exits, and the next call may come from another thread.
+    /// Runs `change`, and then waits until no disk operation is in flight. The calling thread may exit while another
+    /// thread goes on using the storage, and the kernel cancels the pending operations of a thread that exits.
     fn write<T>(&mut self, change: impl FnOnce(&mut DurableTree) -> Result<T, OperationError>) -> Result<T, ErrorKind> {
         let changed = change(&mut self.tree);
         self.tree.finish_io()?;

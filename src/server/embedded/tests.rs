@@ -25,15 +25,16 @@ fn start_with(server: &ZookeeperServer, hosting: Hosting, change: impl FnOnce(&m
     *server.node().running() = Some(Running { server: started, session: None });
 }
 
-/// After a server thread panics, the next call reports it at once, and a restart recovers all acknowledged writes.
+/// Checks that after the server thread named `part` panics, a call reports the panic without waiting for a timeout.
+/// Also checks that a restart recovers the acknowledged writes.
 fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -> T) {
-    // An embedded replica runs on the first shard's thread, so its panic is reported under that name.
+    // An embedded replica runs on the first shard's thread, so its panic is reported as `zoo-shard-0`.
     for (hosting, part) in [(Hosting::Dedicated, part), (Hosting::Embedded, &part.replace("replica", "shard-0"))] {
         let server = ZookeeperServer::builder().temporary().start().expect("starts");
         server.create("/before", b"kept", 0).expect("made");
         server.stop();
         start_with(&server, hosting, &options);
-        // This opens the only connection, so tests know its id: slot 0, first generation.
+        // This opens the first connection (slot 0), so a test can predict the id of the next one.
         server.get("/before").expect("there");
         let _cause = panic(&server.node().running().as_ref().expect("runs").server);
         let begin = clock::now();
@@ -64,7 +65,7 @@ fn a_shard_that_panics_ends_the_server() {
         "zoo-shard-0",
         |_| (),
         |server| {
-            // The response goes to the second connection, which sent no request.
+            // Make the shard panic: forge a request, so that a response arrives for this connection, which sent none.
             let idle = Client::connect(&server.address().to_string()).expect("connects");
             let mut path = Vec::new();
             path.put_ustring("/");
@@ -90,7 +91,7 @@ fn a_replica_that_panics_ends_the_server() {
         "zoo-replica",
         |_| (),
         |server| {
-            // The request comes from a shard that does not exist.
+            // Make the replica panic: send it a request from a shard that does not exist.
             let ask = Ask { shard: 200, ticket: 1, question: Question::Stats };
             tell_replica(server, ShardItem::Ask(ask), Vec::new());
         },

@@ -35,7 +35,8 @@ impl Inspector {
         doors.iter().map(port).collect()
     }
 
-    /// Runs a survey on one shard after another. The caller must limit its rate.
+    /// Lists the connections or watches that `survey` asks for, querying one shard after another. The caller must limit
+    /// how often it calls this.
     ///
     /// # Errors
     /// If the server is stopping, or if a shard's inbox is full.
@@ -52,8 +53,9 @@ impl Inspector {
         Ok(all)
     }
 
-    /// Serves a nonblocking stream socket like a client that connected from `peer` and proved `identities`. The limits
-    /// on connections do not apply, so the caller must limit their number.
+    /// Hands a nonblocking stream socket to the server. The server treats it as a client connection from `peer` that
+    /// has already authenticated as `identities`. The connection limits do not apply, so the caller must limit the
+    /// number of these connections.
     ///
     /// The connection is served by the shard that also answers [`Inspector::gather`]. So a later query sees the writes
     /// made through this connection.

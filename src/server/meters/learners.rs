@@ -11,8 +11,9 @@ use crate::replica::{LearnerRank, Replica};
 use crate::server::peers::{Peers, SendQueue};
 use crate::time::Instant;
 
-/// Once this many learners have metrics, a further learner gets metrics only if it is a voter. Without the limit, peers
-/// could create any number of metrics, because with `zoo.quorum.acceptUnknown` they choose their own ids.
+/// Once this many learners have metrics, a further learner gets metrics only if it is a voter. With
+/// `zoo.quorum.acceptUnknown`, peers choose their own ids, so without this limit they could create any number of
+/// metrics.
 const LEARNERS_MAX: usize = 32;
 
 #[derive(Default)]

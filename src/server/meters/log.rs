@@ -1,4 +1,5 @@
-//! The log's queue as the replica sees it: the metrics of Apache's `SyncRequestProcessor`.
+//! Metrics of the batches that the replica has sent to the log and that are not durable yet. They correspond to the
+//! metrics of Apache's `SyncRequestProcessor`.
 
 use std::collections::VecDeque;
 

@@ -66,7 +66,8 @@ impl Meters {
         self.log.durable(&mut self.figures, through, took, now);
     }
 
-    /// Called when the log is truncated or replaced. The pending batches may then never be reported as durable.
+    /// Called when the log is truncated or replaced. Forgets the pending batches, because the log may never report them
+    /// as durable.
     pub(super) fn log_replaced(&mut self) {
         self.log = LogMeter::default();
     }
@@ -82,7 +83,8 @@ impl Meters {
         }
     }
 
-    /// Divides the turn's duration, from `woken` to `now`, among the turn's transactions.
+    /// Records the metrics of a turn that lasted from `woken` to `now`. Transactions are not timed individually: each
+    /// gets an equal share of the turn's time.
     pub(super) fn end_turn(&mut self, replica: &Replica, peers: Option<&Peers>, woken: Instant, now: Instant) {
         let (turn, done, figures) = (std::mem::take(&mut self.turn), replica.work_done(), &mut self.figures);
         let before = std::mem::replace(&mut self.before, done);

@@ -1,4 +1,5 @@
-//! Limits the total size of the send queues of non-voting learners, separately for observers and for servers that no configuration names.
+//! Limits the total size of the send queues of non-voting learners. Observers have one limit. Unknown servers, which
+//! are not listed in any configuration, have another.
 //!
 //! Each connection queues its own copy of every proposal or commit. Many learners that do not read would therefore
 //! multiply the memory of each write, even with a limit per connection. So all observers share one budget, and all
@@ -20,8 +21,9 @@ pub(super) struct Queue {
     pub(super) bytes: usize,
 }
 
-/// Returns the links to close so that each rank stays within its budget, choosing the longest queues. A voter is never
-/// disconnected because of other learners: each voter has its own limit.
+/// Returns the links to close so that the observers and the unknown servers each stay within their shared budget. The
+/// links with the longest queues are chosen first. A voter's link is never chosen, because each voter has its own
+/// limit.
 pub(super) fn excess(mut queues: Vec<Queue>, strangers_max: usize, observers_max: usize) -> Vec<LinkId> {
     queues.sort_unstable_by_key(|queue| std::cmp::Reverse(queue.bytes));
     let mut excess = Vec::new();

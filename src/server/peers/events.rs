@@ -1,8 +1,8 @@
 //! The queue of events from the peer sockets to the replica, which runs on the same executor. The replica's event loop
 //! (its shell) drains the queue in every turn.
 //!
-//! A reader task pushes its data and waits until the shell has taken it. So each socket has at most one read in the
-//! queue. This back-pressure keeps a peer from filling the memory.
+//! Each socket has a reader task. The task pushes the data of one read, and does not read again until the shell has
+//! taken that data. This back-pressure keeps a peer from filling the memory.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -25,13 +25,15 @@ use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 
-/// How many pauses of the full configured length (`dial_pause`) are made before connecting to the leader fails.
+/// Connecting to the leader fails after this many retry pauses of the full length, `dial_pause`. The shorter pauses at
+/// the beginning do not count.
 const WHOLE_PAUSES: u32 = 5;
 
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// How often the reader task checks, during a pause between two reads, whether `read_pause` has changed.
+/// The reader task sleeps through `read_pause` in steps of this length, so that it soon notices if the pause is
+/// shortened.
 const SLOW_READ_STEP: Duration = Duration::from_millis(50);
 
 pub(super) struct Leader {
@@ -40,7 +42,8 @@ pub(super) struct Leader {
     resolver: Rc<Resolver>,
     events: Rc<Events>,
     dial: RefCell<Option<Dial>>,
-    /// Delay between two reads.
+    /// Delay between two reads from the leader. The replica sets it to apply back-pressure when this server falls
+    /// behind.
     pub(super) read_pause: Cell<Duration>,
 }
 
@@ -156,7 +159,8 @@ impl Leader {
         }
     }
 
-    /// Reports that the dial ended unexpectedly.
+    /// Reports to the replica that connecting to the leader failed, or that the connection was lost. Does nothing if
+    /// the dial `id` was canceled or replaced.
     fn lost(&self, id: DialId) {
         let mut dial = self.dial.borrow_mut();
         if dial.as_ref().is_none_or(|dial| dial.id != id) {

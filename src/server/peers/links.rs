@@ -1,4 +1,4 @@
-//! The quorum port: the connections of learners to this server while it leads.
+//! The quorum port, to which learners connect while this server leads. The connection of one learner is called a link.
 //!
 //! The port is open only while the replica asks for it, as in Apache ZooKeeper. A server that is not leading refuses a
 //! learner at once, so the learner can look for a leader again. Incoming bytes go to the replica unchanged. Outgoing
@@ -27,7 +27,7 @@ use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 use crate::server::learner_stream::Start;
 
-/// Connections that wait to be accepted.
+/// Maximum number of connections to the quorum port that may wait to be accepted.
 const BACKLOG: u32 = 128;
 
 /// Delay between two attempts to open the port, and after a failed accept.
@@ -44,7 +44,7 @@ pub(super) struct Links {
     next: Cell<u32>,
     /// Links with something to flush.
     dirty: RefCell<Vec<LinkId>>,
-    /// Signals that close the port, one per open address.
+    /// One signal for each address on which the port is open. Setting a signal closes that address's listener.
     ports: RefCell<Vec<Rc<Signal>>>,
     is_open: Cell<bool>,
 }
@@ -149,7 +149,7 @@ impl Links {
         spawn_local(async move { links.read(id, stream).await });
     }
 
-    /// Forwards a learner's bytes at the replica's pace.
+    /// Forwards a learner's bytes to the replica. Reads again only after the replica has taken the previous bytes.
     async fn read(self: Rc<Self>, id: LinkId, stream: Rc<Stream>) {
         loop {
             let mut bytes = Vec::new();
@@ -208,7 +208,7 @@ impl Links {
         }
     }
 
-    /// Pushes an event once everything queued so far has been sent.
+    /// Reports `Event::LinkSent` to the replica once everything queued on this link so far has been sent.
     pub(super) fn tell_when_sent(self: &Rc<Self>, id: LinkId) {
         if let Some(link) = self.links.borrow().get(&id) {
             let links = Rc::downgrade(self);
@@ -248,8 +248,8 @@ impl Links {
         }
     }
 
-    /// Closes links if the learners of one rank together exceed their budget for queued bytes. All unknown servers
-    /// share `strangers_max`. All observers share a budget that equals the limit for a single link.
+    /// Closes links if a group of non-voting learners exceeds its shared budget for queued bytes. All servers outside
+    /// the configuration share `strangers_max`. All observers share a budget that equals the limit for a single link.
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank, strangers_max: usize) {
         self.limit_ending(strangers_max);
         let observers_max = self.options.link_bytes_max;
@@ -272,8 +272,8 @@ impl Links {
         }
     }
 
-    /// Limits the unsent bytes that closed links still hold. A learner that keeps reconnecting leaves such a queue
-    /// behind each time.
+    /// Discards the send queues of all closed links if together they hold more than `bytes_max` unsent bytes. Without
+    /// this limit, a learner that keeps reconnecting could leave one more full queue in memory each time.
     fn limit_ending(&self, bytes_max: usize) {
         let mut ending = self.ending.borrow_mut();
         ending.retain(|outbox| outbox.queue_bytes() > 0);

@@ -55,8 +55,8 @@ use votes::Votes;
 /// Delay between two attempts to open the election port.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// Timeout for resolving a member's addresses. It also bounds the delay for a learner that connects with this member's
-/// id, because that learner waits for the result.
+/// Timeout for resolving a member's addresses. The leader resolves them when a new learner claims the id of a member
+/// that is already connected. The new learner waits for the result, so this timeout also limits its wait.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
 /// All connections to the other servers.

@@ -1,8 +1,8 @@
 //! The ordered send queue of one connection: packets, streams (snapshots and log ranges), and finally the close.
 //!
-//! All packets of one turn are sent with one system call. A writer task is only needed for streams, and for data that
-//! the kernel does not accept at once. The queue is bounded in bytes. A peer that reads too slowly is disconnected and
-//! synchronizes again later, which is cheaper than buffering for it.
+//! All packets that the replica queues in one turn of its event loop are sent with one system call. A writer task is
+//! only needed for streams, and for data that the kernel does not accept at once. The queue is bounded in bytes. A peer
+//! that reads too slowly is disconnected and synchronizes again later, which is cheaper than buffering for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -32,7 +32,7 @@ const PROGRESS_BYTES: usize = 256 << 10;
 /// How long the peer of a closing connection may take to receive the remaining data.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// How often to ask whether a stream can be started.
+/// Delay before another attempt to start a stream, when too many streams are already running.
 const START_PAUSE: Duration = Duration::from_millis(50);
 
 enum Item {
@@ -88,8 +88,8 @@ impl Outbox {
         })
     }
 
-    /// Calls `tell` when the peer has received more of a stream, at most once per [`PROGRESS_PAUSE`], and at the
-    /// stream's end.
+    /// Registers `tell` as the progress callback for streams. While a stream is sent, `tell` is called at most once per
+    /// [`PROGRESS_PAUSE`]. It is also called at the end of the stream.
     pub(super) fn on_progress(&self, tell: impl Fn() + 'static) {
         self.on_progress.replace(Some(Box::new(tell)));
     }
@@ -157,12 +157,13 @@ impl Outbox {
         self.stream.shutdown();
     }
 
-    /// Sends the queue, with one system call if the kernel accepts it all and no writer task is running.
+    /// Sends the queued packets as far as the kernel accepts them at once, and starts a writer task for the rest of the
+    /// queue. Does nothing if a writer task is already running.
     pub(super) fn flush(self: &Rc<Self>) {
         if self.is_writing.get() || self.queue.borrow().is_empty() {
             return;
         }
-        // Limit the writes, so that a long queue cannot prolong the turn.
+        // Write at most four times, so that a long queue cannot hold up the event loop.
         for _ in 0..4 {
             let Some(bytes) = self.next_bytes() else { break };
             let written = match self.stream.try_write(&bytes) {
@@ -259,7 +260,7 @@ impl Outbox {
         };
         let mut pieces = Vec::new();
         while !self.is_cut.get() {
-            // The thread has failed, and has logged why.
+            // An error means that the thread that produces the stream has failed. That thread has logged the cause.
             stream.next(&mut pieces).await.map_err(|_| ErrorKind::UnexpectedEof)?;
             for piece in pieces.drain(..) {
                 let Piece::Bytes(bytes) = piece else {

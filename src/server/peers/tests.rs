@@ -92,7 +92,7 @@ impl Server {
         self.peers.notify(ServerId(to), vote.into());
     }
 
-    /// Checks that no event arrives for a while. Tests use this only to show that a wrong event does not occur.
+    /// Checks that no event arrives within 100 ms.
     async fn hears_nothing(&mut self) {
         sleep(Duration::from_millis(100)).await;
         self.heard.extend(self.peers.take());
@@ -237,7 +237,7 @@ fn the_smaller_id_is_dialled_back_and_the_last_vote_is_sent_again() {
         other.send(b"theirs").await;
         assert_eq!(server.notification().await, (9, b"theirs".to_vec()));
 
-        // A half-open connection: the peer has lost it and connects again.
+        // The peer connects again, as if it had lost the first connection without this server noticing.
         let mut second = Other::dial(own_port, 9, their_port).await;
         assert_eq!(second.vote().await.as_deref(), Some(&b"new"[..]));
         assert_eq!(other.vote().await, None, "the older connection ends");
@@ -343,7 +343,8 @@ impl Silent {
     }
 }
 
-/// Shorter than the kernel's SYN retransmission delay, so a dropped connection attempt fails.
+/// Shorter than the kernel's delay before it retransmits a SYN. So if a `Silent` host drops the first SYN, the
+/// connection attempt times out.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
 
 #[test]
@@ -381,7 +382,7 @@ fn a_connection_that_breaks_while_dials_still_wait_is_asked_for_again() {
         let options = PeerOptions { connect_timeout: CONNECT_TIMEOUT, ..options(1, &members) };
         let server = Server::start(options, vec![own]);
         server.notify(9, b"vote");
-        // Each iteration makes the server dial the silent host. That dial is still pending in the next iteration.
+        // Each iteration drops its connection, so the server dials the silent host. Those dials stay pending.
         for _ in 0..4 {
             let mut other = Other::dial(own_port, 9, their_port).await;
             assert_eq!(other.vote().await.as_deref(), Some(&b"vote"[..]));
@@ -508,7 +509,7 @@ fn a_stranger_is_answered_while_it_is_there() {
         for other in &mut others {
             assert_eq!(other.vote().await.as_deref(), Some(&b"I do"[..]));
         }
-        // One more peer evicts the oldest.
+        // The limit for servers outside the configuration is reached, so one more evicts the oldest.
         let mut one_more = Other::dial(own_port, 200, 1).await;
         one_more.send(b"and to me?").await;
         assert_eq!(server.notification().await, (200, b"and to me?".to_vec()));
@@ -521,7 +522,8 @@ fn a_stranger_is_answered_while_it_is_there() {
     });
 }
 
-/// Returns a sender and a stream that yields the pieces sent to it. The stream starts only on the second attempt.
+/// Returns a sender, and a function that starts a stream of the pieces given to that sender. The function's first call
+/// returns `None`, as if too many streams were running. Its second call succeeds.
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
     let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();

@@ -15,7 +15,8 @@ pub struct View {
 struct Known {
     committed: Arc<Membership>,
     last_seen: Option<Arc<Membership>>,
-    /// This server's most recent entry. It is kept after removal, so that the server stays reachable.
+    /// This server's most recent entry in a configuration. It is kept after a reconfiguration removes this server, so
+    /// that the server still knows its own addresses and stays reachable.
     own: Option<Member>,
 }
 
@@ -56,7 +57,7 @@ impl View {
         known.committed.members.keys().chain(newer).copied().collect()
     }
 
-    /// This server.
+    /// This server's own entry, with its addresses.
     pub(super) fn own(&self) -> Option<Member> {
         self.known.borrow().own.clone()
     }

@@ -33,8 +33,8 @@ use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 use crate::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, HelloForm, put_frame, read_frame};
 
-/// Maximum number of pending handshakes. A new one evicts the oldest, because a legitimate peer needs only one round
-/// trip.
+/// Maximum number of accepted connections whose handshake is pending. At the limit, a new connection evicts the oldest.
+/// A legitimate peer is unlikely to be the oldest, because its handshake takes only one round trip.
 const HANDSHAKES_MAX: usize = 64;
 
 /// Maximum number of peers outside the configuration; a new one evicts the oldest. Such peers must be able to find the
@@ -55,8 +55,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// connection that it is opening.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum number of concurrent connection attempts (dials) to one server. A second dial starts if the server turns out
-/// to be reachable while the first dial is still pending.
+/// Maximum number of concurrent connection attempts (dials) to one server. A second dial starts if that server connects
+/// to this one, and so proves to be reachable, while the first dial is still pending.
 const DIALS_MAX: usize = 2;
 
 /// Connections to the election port that may wait to be accepted.
@@ -97,9 +97,9 @@ struct Peer {
     connection: Option<Rc<Connection>>,
     /// The signal that wakes the task that dials this server, if such a task is running.
     dialler: Option<Rc<Signal>>,
-    /// Tracks the running dials: each holds a reference to this signal and sets it when it ends. A plain counter would
-    /// not work. If a server is removed and added again, the dials from before the removal must not count in its new
-    /// entry.
+    /// Each running dial to this server holds a clone of this `Rc`, so the reference count gives the number of dials. A
+    /// dial also sets the signal when it ends. If the server is removed and added again, its new entry gets a new `Rc`.
+    /// Unlike with a plain counter, dials from before the removal then do not affect the new count.
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
@@ -168,7 +168,8 @@ impl Votes {
         }
     }
 
-    /// Applies a membership change. New members get an entry, and removed members are treated as unknown servers.
+    /// Applies a membership change. New members get an entry in `peers`. Removed members are from now on treated like
+    /// any other server outside the configuration.
     pub(super) fn configured(self: &Rc<Self>) {
         let mut peers = self.peers.borrow_mut();
         for id in self.view.members().into_iter().filter(|id| *id != self.options.my_id) {
@@ -225,8 +226,8 @@ impl Votes {
         }
     }
 
-    /// Splits `binds` in two. Returns the addresses on which this server already listens, which cannot be bound a
-    /// second time, and new listeners for the other addresses.
+    /// Opens a listener for each address in `binds` on which this server does not listen yet. Returns the addresses
+    /// that were already open, and the new listeners.
     async fn find_ports(&self, binds: &[Bind]) -> io::Result<(Vec<SocketAddr>, Vec<Listener>)> {
         let (mut kept, mut listeners) = (Vec::new(), Vec::new());
         for bind in binds {
@@ -325,7 +326,8 @@ impl Votes {
         }
     }
 
-    /// Reports every failed dial to the replica, but logs it at info level only once per outage.
+    /// Reports a failed dial to the replica if `to` is a member. Logs the first failure of an outage at info level, and
+    /// later failures at debug level.
     fn tell_unreachable(&self, to: ServerId, error: &io::Error) {
         if self.is_member(to) {
             self.events.push(Event::PeerLost(to));
@@ -456,7 +458,7 @@ impl Votes {
             self.connected(from, stream, rest);
             return;
         }
-        // The peer may have lost a connection that still looks alive here. Close it and dial back.
+        // A peer with a smaller id asks to be dialed back. It may have lost the old connection, so close that too.
         drop(stream);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(from).or_default();
@@ -469,7 +471,7 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // Queue an empty vote so that the dial happens: the peer needs the connection for its own votes.
+            // A dial needs an unsent vote, so queue an empty one. The peer needs the connection for its own votes.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {

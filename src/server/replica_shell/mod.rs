@@ -61,7 +61,8 @@ pub(super) struct Wiring {
 pub(super) struct EnsembleWiring {
     pub(super) peers: PeerOptions,
     pub(super) election_port: Vec<Listener>,
-    /// Where the log is, for learners that need more of it than is in memory.
+    /// The directory of the transaction log. The leader reads it for a learner that needs transactions that are no
+    /// longer in memory.
     pub(super) log_folder: PathBuf,
     /// The task that manages the client ports.
     pub(super) doorman: Sender<ClientPlaces>,
@@ -85,7 +86,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         shell.woken = now.instant;
         shell.output.audit(|audit| audit.begin_turn(now));
         if messages.drain(..).try_for_each(|message| shell.receive(now, message)).is_break() {
-            // Acknowledge nothing that is not durable. The shards close their connections and the server stops.
+            // The log has failed, or a crash was requested. Stop at once, without acknowledging pending writes.
             break LogCommand::Crash;
         }
         for event in shell.output.peers.as_ref().map(Peers::take).unwrap_or_default() {
@@ -179,7 +180,7 @@ impl Shell {
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
         let peers = self.output.peers.as_ref();
-        // A member's timers fire only on a tick. Ignore them while ticks are suppressed, or this loop would spin.
+        // A member's timers need a tick. Ignore them while ticks are suppressed, or an overdue one spins this loop.
         let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
@@ -241,8 +242,8 @@ impl Shell {
     /// Sends the replica a tick if one is due.
     fn tick_replica(&mut self, now: Now) {
         if now.instant.since(self.next_tick) > self.log_tick {
-            // A very late tick means that the machine was paused. Heartbeats may still be unread, so delay all timeouts
-            // until they can be read.
+            // A very late tick means that the machine was paused. Heartbeats may be waiting unread in the sockets, so
+            // suppress ticks for a while. Otherwise the replica would time out healthy peers.
             self.quiet_until = now.instant + self.log_tick;
         }
         if now.instant >= self.next_tick || self.replica.next_timer().is_some_and(|timer| timer <= now.instant) {
@@ -275,7 +276,8 @@ impl Shell {
         }
     }
 
-    /// Tells health checks about a new role at once, and about everything else periodically.
+    /// Publishes the replica's condition for health checks: at once if its role has changed, and otherwise
+    /// periodically.
     fn publish_condition(&mut self, now: Instant) {
         let (standing, (published, due)) = (self.replica.standing(), self.published);
         if (standing != published || now >= due) && self.output.shared.vitals.try_publish(self.replica.condition(), now)

@@ -36,7 +36,7 @@ pub(super) struct Output {
     pub(super) peers: Option<Peers>,
     pub(super) client_ports: Option<ClientPorts>,
     pub(super) shared: Arc<SharedCounts>,
-    /// The lease last granted to the shards.
+    /// The end of the lease last granted to the shards. They may answer reads and pings until this time.
     pub(super) lease: Instant,
 }
 
@@ -54,7 +54,8 @@ impl ClientPorts {
         Self { my_id: options.my_id, places, doorman }
     }
 
-    /// Records and returns the addresses that `membership` changes.
+    /// Compares this server's client addresses in `membership` with the stored ones. Stores and returns those that have
+    /// changed.
     fn configured(&mut self, membership: &Membership) -> Option<ClientPlaces> {
         let own = membership.members.get(&self.my_id)?;
         let new = |before: &mut Option<HostPort>, now: &Option<HostPort>| {
@@ -193,7 +194,8 @@ impl Output {
         }
     }
 
-    /// Publishes the version's zxid before any shard can show that version to a client.
+    /// Shares the version's zxid with all shards as the newest zxid. Call this before any shard can show that version
+    /// to a client.
     fn announce(&self, version: &Version) {
         self.shared.newest.store(version.zxid().0, Ordering::SeqCst);
     }

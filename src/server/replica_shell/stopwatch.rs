@@ -32,7 +32,8 @@ pub(super) struct Stopwatch {
     /// When the current election began, and when the server stopped serving clients.
     electing_since: Option<Instant>,
     unavailable_since: Option<Instant>,
-    /// When the leader was elected, until this server serves clients under it.
+    /// The time at which the leader was elected. It is cleared when this server starts serving clients under that
+    /// leader.
     elected_at: Option<Instant>,
     /// Election durations that are not reported yet. They wait until the server's new role is known, because an
     /// observer does not report election times.

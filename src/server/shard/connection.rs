@@ -52,14 +52,16 @@ const QUEUE_KEEP: usize = 64;
 /// Capacity that an empty output buffer may keep.
 const OUT_KEEP_BYTES: usize = 4096;
 
-/// Output capacity that is kept between turns, because a pipelining client refills it at once.
+/// The largest output buffer that is kept after its contents were sent. A client that pipelines requests refills the
+/// buffer at once, so keeping it saves an allocation.
 pub(super) const OUT_REUSE_BYTES: usize = 64 << 10;
 /// Reading from a connection pauses at this many bytes of pending writes and queued reads.
 pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
 /// Reading from a connection pauses at this many queued reads. The limit bounds memory: all queued reads are answered
 /// as soon as the write before them completes, even if the client is not reading. Each response can hold a maximum-size
-/// znode. Long reads ([`read::is_long`]) are never queued: see [`Connection::waits_with_long_read`].
+/// znode. Reads that may take a long time ([`read::is_long`]) are never queued: see
+/// [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
 
 /// A connection is closed beyond this many bytes of unsent responses and events. No single response is this large.
@@ -131,7 +133,7 @@ impl Queued {
     }
 }
 
-/// Counters for `cons`, since the connection began or `crst`.
+/// The counters that `cons` reports. They start at zero when the connection opens, and `crst` resets them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ConnectionStats {
     pub(super) received: u64,
@@ -184,9 +186,9 @@ pub(super) struct Connection {
     pub(super) held_since: Option<Instant>,
     /// Reading is paused because of a limit of the whole shard.
     pub(super) waits_for_room: bool,
-    /// The next request is a read that may take a long time, so reading pauses until the pending writes are answered.
-    /// The read is not queued, because the queued reads of all connections run together when a batch is published. Long
-    /// reads would block the shard at that point, so this read runs in a normal turn instead.
+    /// Whether the next request is a read that may take a long time. If so, reading pauses until the pending writes are
+    /// answered. Such a read is not queued, because the queued reads of all connections run together, without yielding,
+    /// when their writes complete. Slow reads would then block the shard.
     pub(super) waits_with_long_read: bool,
     /// This connection's contribution to [`Load::held`].
     held: usize,
@@ -194,7 +196,7 @@ pub(super) struct Connection {
     pub(super) in_writer: usize,
     /// Bytes of requests that are incomplete, or that wait while the connection is paused.
     read_ahead: usize,
-    /// Its part of [`Load::unfreed`].
+    /// This connection's contribution to [`Load::unfreed`].
     unfreed: usize,
     /// Bytes in the socket's receive buffer at the last check: see [`Connection::has_unread_news`].
     unread: usize,
@@ -212,7 +214,8 @@ pub(super) struct Connection {
     pub(super) given: Instant,
     /// When the client asked for a new session, until that session is open. `None` if the client resumes a session.
     pub(super) session_asked: Option<Instant>,
-    /// When the client was last active, and the latest such time that was reported to the replica.
+    /// `heard` is when the client was last active. `heard_told` is the last value of `heard` that was reported to the
+    /// replica.
     pub(super) heard: Instant,
     pub(super) heard_told: Instant,
     pub(super) since: WallTime,
@@ -301,12 +304,14 @@ impl Connection {
         BackPressure { unsent: self.out_bytes() + self.in_writer, read_ahead: self.read_ahead }
     }
 
-    /// The memory of the output that the writer task has not taken yet, including shared events.
+    /// Bytes of output that the writer task has not taken yet. This includes watch events that are shared with other
+    /// connections.
     pub(super) fn out_bytes(&self) -> usize {
         self.out.len() + self.deferred.as_ref().map_or(0, |deferred| deferred.bytes())
     }
 
-    /// The memory that the connection occupies, including shared events.
+    /// Bytes of unsent output and of unhandled input. This includes watch events that are shared with other
+    /// connections.
     pub(super) fn backlog(&self) -> usize {
         self.out_bytes() + self.in_writer + self.read_ahead
     }
@@ -327,9 +332,9 @@ impl Connection {
         }
     }
 
-    /// Whether the client counts as alive while its request waits for the server's lease to be renewed. A client may
-    /// send no ping until it gets the response, so its silence is tolerated for one session timeout. After that, the
-    /// client must send something. Otherwise a dead client would keep its session and its locks.
+    /// Whether the client counts as alive while its request waits for the server's lease to be renewed. Some clients do
+    /// not ping while they wait for a response, so silence is tolerated for one session timeout. After that, the client
+    /// counts as alive only if new data arrives. Otherwise a dead client would keep its session and its locks.
     pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
         self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
@@ -341,14 +346,15 @@ impl Connection {
         self.unread != before
     }
 
-    /// Returns the heartbeat that the replica has not received yet, and marks it as reported.
+    /// Returns a heartbeat message for the replica if the session's client has been active since the last call.
     pub(super) fn unheard(&mut self) -> Option<ShardItem> {
         let is_new = self.session != SessionId::NONE && self.heard > self.heard_told;
         self.heard_told = self.heard;
         is_new.then_some(ShardItem::Heard { connection: self.id, session: self.session, at: self.heard })
     }
 
-    /// Requests that are not answered yet, in order; the first is a write.
+    /// The requests that are not answered yet, in arrival order. The first one is a write, because other requests are
+    /// only queued when they have to wait for a write.
     pub(super) fn queue(&self) -> &VecDeque<Queued> {
         &self.queue
     }
@@ -433,8 +439,8 @@ impl Connection {
         }
     }
 
-    /// Updates the shard's load with this connection's backlog. That excludes watch events that are shared with other
-    /// connections, because the load counts those only once.
+    /// Updates the memory count of the shard with this connection's current backlog. Watch events that are shared with
+    /// other connections are left out, because the shard counts them separately, and only once.
     pub(super) fn book_held(&mut self) {
         let deferred = self.deferred.as_ref().map_or(0, |deferred| deferred.own_bytes());
         let now = self.out.len() + deferred + self.in_writer + self.read_ahead;
@@ -444,7 +450,7 @@ impl Connection {
         }
     }
 
-    /// Frees the capacity left over from a burst.
+    /// Frees the request queue and the output buffer if they are empty but still have a large capacity.
     pub(super) fn trim(&mut self) {
         if self.queue.is_empty() && self.queue.capacity() > QUEUE_KEEP {
             self.queue = VecDeque::new();

@@ -21,10 +21,12 @@ use crate::wire::watch_event::put_event_frame;
 use super::LENGTH_FIELD_LEN;
 use super::load::Load;
 
-/// The approximate number of bytes that a connection may copy or skip between two yields.
+/// The approximate number of bytes of events that a connection may process between two yields. Events that an ACL hides
+/// from the client count too.
 const SLICE_BYTES: usize = 16 << 10;
 
-/// The approximate number of identities that a connection may look up in ACLs between two yields.
+/// Limits the ACL checks that a connection makes between two yields. Each check counts as one lookup for each of the
+/// client's identities. The limit is approximate.
 const SLICE_LOOKUPS: usize = 64;
 
 /// The encoded events of one burst (a group of changes whose watches fire together). The block counts once towards the
@@ -38,7 +40,7 @@ pub(super) struct Block {
     acls: Vec<Arc<AclEntry>>,
     /// The size of `frames` and `events`.
     own_bytes: usize,
-    /// `own_bytes` plus the ACLs that no earlier block holds.
+    /// `own_bytes` plus the size of the ACLs in `acls`. An ACL that another block had already counted is left out.
     bytes: usize,
     load: Rc<Load>,
 }
@@ -87,7 +89,7 @@ enum Piece {
     Shared(Rc<Block>, Events),
 }
 
-/// The events that a slice has copied, and their size without length fields.
+/// The number and total size of the events that one slice has copied. The size excludes the frames' length prefixes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Copied {
     pub(super) events: u64,
@@ -131,7 +133,8 @@ impl Slice<'_> {
     }
 }
 
-/// The output of a connection that precedes its `out` buffer. It has at least one piece.
+/// The part of a connection's output that is sent before its `out` buffer. It is a queue of pieces, each holding either
+/// the connection's own bytes or a reference to shared events. There is at least one piece.
 #[derive(Debug)]
 pub(super) struct Deferred {
     /// The next bytes to send.
@@ -144,8 +147,9 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Appends `events` of a block to a connection's output, which consists of `deferred` and then `out`. Returns the
-    /// additional memory in bytes.
+    /// Appends the selected `events` of `block` to a connection's output, without copying them. `deferred` is sent
+    /// before `out`, so any bytes in `out` are first moved into `deferred` to keep the order. Returns the additional
+    /// memory in bytes.
     pub(super) fn push(
         deferred: &mut Option<Box<Self>>,
         out: &mut Vec<u8>,
@@ -308,7 +312,7 @@ mod tests {
             Deferred::push(&mut deferred, &mut out, &Block::new(changes, load.clone()), Events::MAX);
             drain(deferred, out, identities)
         };
-        // With this many identities, four ACL checks use up a slice's lookups, whether they allow or deny.
+        // Each ACL check, passed or failed, costs one lookup per identity. So a slice ends after four checks.
         let identities: Vec<_> = (0..SLICE_LOOKUPS / 4).map(user).collect();
         let (sent, slices) = drained(&Vec::from_iter(&changes), &identities);
         assert!(sent == Vec::from_iter(changes[..identities.len()].iter().flat_map(frame)));

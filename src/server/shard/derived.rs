@@ -1,4 +1,5 @@
-//! Apache's metrics that are derived from this server's own measurements when `mntr` runs.
+//! Computes the metrics that Apache reports in `mntr` from this server's own measurements. This happens each time
+//! `mntr` runs.
 
 use super::stats::ShardStats;
 use crate::admin::figures::{Counter, Figures, Latency, Measure};

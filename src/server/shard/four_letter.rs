@@ -283,7 +283,8 @@ impl State {
     }
 }
 
-/// The server information that was fixed at startup, with the values that a reconfiguration has changed since.
+/// The server information for a command's output. It is the information from startup, updated with the current
+/// membership, role and quorum and election ports if the ensemble has been reconfigured.
 fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     let mut told = about.told.clone();
     let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -68,8 +68,9 @@ pub struct Observation {
 }
 
 impl Gathering {
-    /// Whether merging and formatting could exhaust the memory. A shard stores a path once, however many sessions watch
-    /// it, so a list of watches can be thousands of times larger than the watches themselves.
+    /// Whether the output would be so large that building it could exhaust the memory. A shard stores a watched path
+    /// once, but the output may repeat the path for every session that watches it. So the output can be thousands of
+    /// times larger than the watches themselves.
     pub fn is_too_large(&self) -> bool {
         let shards = self.gathered.iter().flat_map(|gathered| parts::<ShardPart>(gathered));
         shards.map(|shard| shard.watched.expanded_bytes()).sum::<usize>() > self.listing_bytes_max
@@ -191,7 +192,8 @@ impl Gathering {
     }
 }
 
-/// The parts of one type. Each shard sends a [`ShardPart`], and the replica's shell adds its own measurements.
+/// The gathered reports that have type `T`. There are several types: each shard sends a [`ShardPart`], and the
+/// replica's thread adds its own measurements.
 fn parts<T: 'static>(gathered: &Gathered) -> impl Iterator<Item = &T> {
     gathered.parts.iter().filter_map(|part| part.0.downcast_ref())
 }

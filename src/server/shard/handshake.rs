@@ -91,7 +91,7 @@ impl State {
         }
     }
 
-    /// Whether clients are served at all.
+    /// Whether the server accepts clients in its current role.
     pub(super) fn serves(&self, options: &ShardOptions) -> bool {
         match self.standing {
             Standing::Looking => false,

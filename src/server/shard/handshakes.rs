@@ -29,21 +29,21 @@ use crate::time::Instant;
 /// longer than any network round trip.
 const MESSAGE_MAX: Duration = Duration::from_secs(1);
 
-/// Minimum time slice for handshake steps. It is shorter than computing a signature, so other tasks run after each
-/// signature. It is much longer than buffering a partial message, so many such cheap steps fit into one slice.
+/// Minimum time slice for handshake steps. Computing a signature takes longer than this, so other tasks run after each
+/// signature. Buffering a partial message takes far less, so many such cheap steps fit into one slice.
 const WORK_MIN: Duration = Duration::from_micros(200);
 
 /// Maximum time slice. It adds to the latency of all other tasks.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// The ratio of the time for all other tasks to the time for handshakes. If handshakes got a smaller share, clients
-/// that fail over to a busy shard would time out.
+/// On a busy shard, the other tasks together get this many times as much time as the handshakes. If handshakes got a
+/// smaller share, clients that fail over to a busy shard would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct Handshakes {
     next: Cell<u64>,
-    /// Work since the last pause.
+    /// Time spent on handshake steps in the current time slice.
     worked: Cell<Duration>,
     /// The current time slice.
     work_max: Cell<Duration>,
@@ -86,8 +86,8 @@ impl Handshakes {
         self.next.replace(self.next.get() + 1)
     }
 
-    /// Runs `step` in arrival order. When the time slice is used up, the next step waits until all other ready tasks
-    /// have run.
+    /// Runs `step` after the steps of other handshakes that were queued before it. If it uses up the time slice, the
+    /// next step waits until all other ready tasks have run.
     pub(super) async fn step<T>(self: &Rc<Self>, step: impl FnOnce() -> T) -> T {
         let place = Place { handshakes: self.clone(), number: self.number() };
         self.line.borrow_mut().insert(place.number, None);

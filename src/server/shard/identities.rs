@@ -14,8 +14,8 @@ const BYTES_MAX: usize = 128 << 10;
 // The leader must accept all identities that a learner forwards.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
-/// The identities would exceed [`BYTES_MAX`], or there would be more of them than a leader running an earlier release
-/// accepts in one request.
+/// The error when a connection has too many identities. Either their size would exceed [`BYTES_MAX`], or their number
+/// would exceed the limit for a forwarded request. Leaders that run an earlier release enforce that second limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
     /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.

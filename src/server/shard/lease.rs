@@ -26,8 +26,9 @@ pub(in crate::server) struct Lease {
 }
 
 impl Lease {
-    /// Extends the lease. Call this only after all other pending messages have been sent to the shards. Returns whether
-    /// the shards must be woken.
+    /// Extends the lease, and returns whether the shards must be woken. The replica must first send its pending
+    /// messages to the shards. A shard can then process them, for example session closures, before it uses the new
+    /// lease.
     pub(in crate::server) fn grant(&self, until: Instant) -> bool {
         self.until.store(until.0, Ordering::SeqCst);
         self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)
@@ -39,7 +40,7 @@ impl Lease {
 
     /// Makes the next [`Lease::grant`] wake the shards. Returns the end of the current lease.
     fn await_next(&self) -> Instant {
-        // This method and `grant` each store first and then load. So at least one of them sees the other's store.
+        // This stores, then loads, and `grant` does too. So one sees the other's store, and no wake-up is lost.
         self.is_awaited.store(true, Ordering::SeqCst);
         self.until()
     }

@@ -12,7 +12,8 @@ use crate::tree::AclEntry;
 pub(super) struct Load {
     /// Bodies of requests that are not answered yet.
     pub(super) queued: Cell<usize>,
-    /// Bytes of unanswered `multi` requests: the total, and the part that belongs to closed connections.
+    /// `multi_bytes` is the size of all unanswered `multi` requests. `abandoned_multi_bytes` is the part of it that
+    /// belongs to closed connections.
     pub(super) multi_bytes: Cell<usize>,
     pub(super) abandoned_multi_bytes: Cell<usize>,
     /// Unsent responses and events, and requests that are incomplete or were read ahead.
@@ -51,14 +52,14 @@ impl Load {
         self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
     }
 
-    /// Whether requests may be read ahead. Reading ahead stops at half of the limit, so that it never causes a
-    /// connection to be closed.
+    /// Whether the shard may keep reading requests from a connection whose requests are paused. This stops at half of
+    /// the shard's memory limit, so that these buffered requests never cause a connection to be closed.
     pub(super) fn allows_reading_ahead(&self) -> bool {
         self.held.get() < self.held_max / 2
     }
 
-    /// Whether the shard must wait for closed connections to free their buffers before it reads more of any incomplete
-    /// request.
+    /// Whether closed connections still hold too much memory in their input buffers. If so, the shard lets their tasks
+    /// free the buffers before it reads more of any incomplete request.
     pub(super) fn awaits_freeing(&self) -> bool {
         self.unfreed.get() > self.held_max / 16
     }
@@ -88,7 +89,7 @@ impl Load {
     /// Records that a connection's backlog changed from `before` to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
-        // A decrease is added with wrapping arithmetic. The total itself may wrap around, but only briefly.
+        // If the backlog shrank, the difference wraps, so adding it subtracts. The total may wrap, but only briefly.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }

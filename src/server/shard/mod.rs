@@ -148,11 +148,12 @@ pub(super) struct SharedCounts {
     pub(super) lease: Lease,
     /// The open client ports.
     pub(super) doors: Mutex<Vec<(SocketAddr, Door)>>,
-    /// Signs of life, for health checks.
+    /// The signs of life of the server's threads, which health checks read.
     pub(super) vitals: Vitals,
     /// The client port after a reconfiguration; 0 if unchanged.
     pub(super) client_port: AtomicU16,
-    /// The ensemble's configuration, once it has changed. Only changes and four-letter commands take the lock.
+    /// The ensemble's configuration after a reconfiguration; `None` if unchanged. Only reconfigurations and four-letter
+    /// commands take the lock.
     pub(super) configuration: Mutex<Option<Arc<Membership>>>,
     /// The metrics of the HTTP interfaces, if there are any.
     pub(super) http_figures: OnceLock<Arc<Mutex<Figures>>>,
@@ -232,7 +233,7 @@ struct State {
     sender: Option<Waker>,
     /// Readers that wait until `outgoing` is sent.
     waiting_for_send: Vec<Waker>,
-    /// Readers that wait for a version that is on its way.
+    /// Reader tasks that wait for a newer version of the tree to arrive from the replica.
     waiting_for_version: Vec<Waker>,
     /// Connections with something in `out`, to be flushed at the end of the turn.
     dirty: Vec<u32>,
@@ -324,7 +325,8 @@ impl Shard {
         self.inbox.borrow_mut().messages = messages;
     }
 
-    /// Whether another shard may have shown a newer version than this one has.
+    /// Whether this shard's version of the tree is older than one that another shard may already have shown to a
+    /// client.
     fn is_behind(&self) -> bool {
         // A single shard cannot lag behind another.
         self.shared.by_shard.len() > 1
@@ -358,8 +360,8 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // `newest` can decrease during the wait. If it does, no shard serves the version `goal` any longer, so it
-            // is enough to reach the new value of `newest`.
+            // A role change can lower `newest` during the wait. No shard then serves the version `goal` any longer, so
+            // it is enough to reach the new value of `newest`.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -636,7 +638,8 @@ impl State {
         }
     }
 
-    /// Closes connections whose sessions have moved to other servers, if their clients have sent nothing since.
+    /// Closes each connection whose session moved to another server at least `patience` ago. Such a connection is only
+    /// still open if its client has sent nothing since the move.
     fn close_left(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             if matches!(connection.stage, Stage::Left(since) if now.since(since) >= patience) {
@@ -684,7 +687,7 @@ impl State {
                     // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
                     connection.heard = now;
                 } else if connection.back_pressure().has_unread_heartbeat(|| connection.has_unread_news()) {
-                    // Also alive: the client reads slowly, so its input is not read, but new data has arrived.
+                    // Count the client as alive: its input is unread due to back-pressure, but new data has arrived.
                     connection.heard = now;
                 }
                 items.extend(connection.unheard());

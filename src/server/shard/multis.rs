@@ -61,9 +61,9 @@ impl Multis {
 }
 
 impl State {
-    /// Stops counting the multis of closed connections towards the in-flight limit. This is called at the next batch or
-    /// tick, because the replica still has to process these multis. If they stopped counting as soon as the connection
-    /// closed, clients could bypass the limit by disconnecting.
+    /// Stops counting the multis of closed connections towards the in-flight limit. The replica still has to process
+    /// these multis, so this is not called when a connection closes, but at the next published batch or tick. Otherwise
+    /// clients could bypass the limit by disconnecting.
     pub(super) fn release_abandoned_multis(&mut self) {
         self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
     }
@@ -74,7 +74,7 @@ impl State {
         if multis.line.is_empty() && multis.admitted.is_empty() {
             return;
         }
-        // A connection that cannot run loses its turn. Otherwise a client that does not read could block the line.
+        // A paused or closing connection loses its place, or a client that does not read could block the line.
         let can_run = |own: &Connection| own.stage == Stage::Open && !own.is_paused();
         multis.admitted.retain(|(id, _)| connections.get_mut(id.slot).is_some_and(|own| own.id == *id && can_run(own)));
         while let Some((id, len)) = multis.next(load.multi_bytes.get()) {

@@ -1,8 +1,10 @@
 //! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
 //! after them.
 //!
-//! Segments are processed in order. Within a segment, a connection gets the events of each change before any later
-//! response. Queued reads run last, when the events for all changes that they can see are in the output buffers.
+//! A batch consists of segments: runs of consecutive writes, each with the resulting version of the tree. Segments are
+//! processed in order. Within a segment, a connection gets the events of each change before any later response. Queued
+//! reads run at the end of the segment. By then, the events for all changes that they can see are in the output
+//! buffers.
 //!
 //! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
 //! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
@@ -107,8 +109,8 @@ impl State {
             // The lease has expired. Close now: held responses would arrive long after the session ended.
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
-                // Nothing is sent after the last response, although the client may have sent requests after
-                // `closeSession`.
+                // Drop the answer if the connection is closing. For example, the client may have sent this request
+                // after `closeSession`, whose response must be the last.
                 let connection = self.connections.get_mut(id.slot).filter(|connection| connection.id == id);
                 let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else {
                     self.stats.figures.add(Counter::StaleReplies, 1);

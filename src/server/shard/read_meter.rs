@@ -8,7 +8,8 @@ use crate::latency::{Distribution, Histogram, Namespaces};
 use crate::wire::header::ReplyHeader;
 use crate::wire::op::OpCode;
 
-/// The size of an encoded stat. Apache adds it to every read (`DataTree.STAT_OVERHEAD_BYTES`).
+/// The size of an encoded `Stat`. Apache includes it in the size that it records for every read
+/// (`DataTree.STAT_OVERHEAD_BYTES`).
 const STAT_LEN: usize = 68;
 
 #[derive(Clone, Debug, Default)]
@@ -21,7 +22,8 @@ pub(super) struct ReadMeter {
 }
 
 impl ReadMeter {
-    /// Counts a successful read. The sizes come from the encoded request and response, which saves a second lookup.
+    /// Records the size of a successful read. The size is computed from the encoded request and response, so the znode
+    /// does not have to be looked up again.
     pub(super) fn answered(&mut self, op: OpCode, request: &[u8], frame: &[u8]) {
         let response = &frame[LENGTH_FIELD_LEN + ReplyHeader::LEN..];
         let without_lengths = || split_len(response).map_or(0, |(names, rest)| rest.len() - names * LENGTH_FIELD_LEN);
@@ -55,7 +57,8 @@ impl ReadMeter {
         }
     }
 
-    /// The wait times of all `reads` reads. A read that did not wait counts as zero.
+    /// A histogram of how long reads waited for earlier writes. `reads` is the total number of reads. Reads that did
+    /// not wait are added with a wait time of zero.
     pub(super) fn waits(&self, reads: u64) -> Histogram {
         let mut waits = self.waits.clone().unwrap_or_default();
         waits.record_n(self.latest_wait.0, self.latest_wait.1);

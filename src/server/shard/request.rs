@@ -87,7 +87,7 @@ impl Shard {
             }
             let op = op_of(frame);
             let is_long = op.is_some_and(read::is_long);
-            // Authentication is slow: it computes a hash and reorders the client's identities.
+            // Authentication hashes and sorts identities. That is slow, so check the clock before the next request.
             let is_proof = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
             has_long |= is_long;
             untimed += if is_long || is_proof { UNTIMED_MAX } else { 1 };
@@ -119,8 +119,8 @@ impl Shard {
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
 
-    /// Accounts for the connection's incomplete request. If a memory budget is exceeded, closes the connections that
-    /// use the most of it.
+    /// Enforces the memory limits for watches and for buffered data, which includes this connection's incomplete
+    /// request. If a limit is exceeded, closes the connections that use the most memory of that kind.
     fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, received: &Received) {
         self.limit_watches(state);
         if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
@@ -205,9 +205,9 @@ fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
 }
 
 impl State {
-    /// Records the timing of the `requests` requests that were just parsed, which arrived at `received`. The reads
-    /// among them are already answered. The others are in the batch for the replica, starting at index `handed_before`.
-    /// Returns the current time.
+    /// Records timestamps for the latency metrics after a group of requests has been parsed, and returns the current
+    /// time. `requests` is their number and `received` is their arrival time. The reads among them are already
+    /// answered. The others are in the batch for the replica, starting at index `handed_before`.
     fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) -> Instant {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);
@@ -321,7 +321,7 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does, unless it follows a `closeSession`.
+            // Reject the write like Apache's `ReadOnlyRequestProcessor`. After a `closeSession`, send no response.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);

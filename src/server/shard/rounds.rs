@@ -32,7 +32,7 @@ use super::{Shard, State};
 /// A round is full once its responses reach this many bytes.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// A long read fills the round if it runs this long past the end of its connection's turn.
+/// A slow read makes the round count as full if it runs this long past the end of its connection's time slice.
 pub(super) const OVERRUN_MAX: Duration = Duration::from_micros(200);
 
 /// A response is large from this many bytes of znode data.
@@ -53,7 +53,7 @@ pub(super) struct Rounds {
     wanted: usize,
     /// The waiting connections: slot, estimated response size and waker.
     line: VecDeque<(u32, usize, Waker)>,
-    /// Connections admitted to this round that have not used their turn.
+    /// The slots of connections that were admitted to this round and have not produced their large response yet.
     turns: Vec<u32>,
     /// Whether the task that begins the next round is running.
     has_task: bool,
@@ -105,9 +105,9 @@ impl Rounds {
 }
 
 impl State {
-    /// Marks the round as full after a long read. If the connection has more requests, it must join the line of waiting
-    /// connections. Just yielding would let it bypass the line and run in every round, in addition to the connection
-    /// that the round admits.
+    /// Marks the round as full after a slow read has overrun its time slice. If the connection has more requests, it
+    /// must join the line of waiting connections. If it only yielded, it would bypass the line, and could run another
+    /// slow read in every round.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -166,7 +166,7 @@ pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }
-    // A rejected `multiRead` fills the round: its response is short, but it cost as much work as a long one.
+    // A `multiRead` rejected as too large fills the round: its response is short, but the work was already done.
     if err == ErrorCode::SYSTEM_ERROR { ROUND_BYTES } else { 0 }
 }
 

@@ -56,7 +56,7 @@ impl Secured {
             if self.frame_rest == 0 {
                 self.frame_rest = frame_len(rest);
             }
-            // Seal whole records, so that a piece never ends in the middle of one.
+            // Do not cut the record at `end`: a piece always consists of whole records.
             let record = &rest[..self.frame_rest.min(RECORD_MAX)];
             self.session.seal(record);
             self.taken += record.len();

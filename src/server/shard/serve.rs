@@ -46,8 +46,9 @@ impl Shard {
         self.end(slot, &stream, door).await;
     }
 
-    /// The read loop. It yields after each [`TURN`], because a fast client might never make it wait. Any wait starts a
-    /// new turn, so a client that sends one request at a time never causes an extra yield.
+    /// The read loop. A fast client may always have more data ready, so the loop yields once it has run for [`TURN`]
+    /// without waiting. Any wait restarts that time, so a client that sends one request at a time never causes an extra
+    /// yield.
     async fn read_on(self: &Rc<Self>, slot: u32, stream: &Rc<Stream>, mut received: Received) {
         let is_secured = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|own| own.tls.is_some());
         let mut arrived = clock::now();
@@ -184,7 +185,7 @@ impl Shard {
         match resumed.or(read).await {
             None => {}
             Some(Ok(len @ 1..)) => _ = self.hear_client(slot, len),
-            // The input has ended. The next read detects this again, after the earlier requests are answered.
+            // End of stream or an error. The next read detects it again, after the earlier requests are answered.
             Some(_) => self.paused_while(slot, Connection::is_paused).await,
         }
     }
@@ -333,8 +334,8 @@ impl Shard {
         spawn_local(async move { shard.write_on(slot, stream).await });
     }
 
-    /// Sends all of `bytes`. Progress counts as a heartbeat, because the client's pings may be waiting in the socket
-    /// after requests that the server has not read yet.
+    /// Sends all of `bytes`. Each successful write counts as a heartbeat from the client. The server may not see the
+    /// client's pings meanwhile, because they can be in the socket after requests that it has not read yet.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;
@@ -352,8 +353,8 @@ impl Shard {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // Wake the reader task, which could wait forever if the client stays idle after `closeSession`. That task
-            // removes the connection and its watches before the client sees the close.
+            // End the reader task's read, which would wait forever if the client stays idle after `closeSession`. The
+            // task then removes the connection and its watches, before the client sees the close.
             connection.stream.shutdown_read();
         } else {
             connection.wake_reader();
@@ -377,7 +378,7 @@ impl Shard {
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
-                // Free the spare capacity, up to half of the buffer, because a slow client may keep the buffer long.
+                // A slow client may keep this buffer alive for long, and up to half of it may be unused capacity.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
                 connection.book_held();
@@ -419,7 +420,7 @@ async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant
 /// spent yielding are negligible.
 const TURN: Duration = Duration::from_millis(1);
 
-/// Watches removed between two yields, which takes about 0.3 ms.
+/// How many watches of a closed connection are removed between two yields. This takes about 0.3 ms.
 const WATCHES_AT_ONCE: usize = 1000;
 
 /// How long to wait for the client to close its side after the server has closed.

@@ -1,4 +1,5 @@
-//! Tracks a turn's responses until they are written to the sockets. Only then is their latency known.
+//! Tracks the responses of one turn, which is the work that a shard does between two flushes of its output. Their
+//! latency is only known after the flush has written them to the sockets.
 //!
 //! Requests that arrived together share one entry, so a pipelined read costs only a comparison and an addition here.
 //! See [`crate::latency`] for what is measured.
@@ -22,7 +23,7 @@ pub(super) struct Turn {
     pub(super) round_bytes: usize,
 }
 
-/// Responses with identical timestamps.
+/// Consecutive responses that have the same connection, operation and timestamps.
 #[derive(Debug)]
 struct Answered {
     slot: u32,

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use super::connection::Stage;
 use super::{Shard, State};
 
-/// The memory limit for watches, as a multiple of the limit for unsent responses. With this factor, watches may use a
-/// quarter of the memory.
+/// The memory limit for watches, as a multiple of the limit for unsent responses. Unsent responses may use an eighth of
+/// the server's memory, so watches may use a quarter.
 const HELD_MULTIPLE: usize = 2;
 
 impl Shard {

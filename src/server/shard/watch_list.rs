@@ -10,13 +10,13 @@ const SLICE_WORK: usize = 4096;
 /// The approximate memory of a formatted watch, without its path.
 const ENTRY_BYTES: usize = 64;
 
-/// Watched paths with their sessions. The whole list uses only three allocations, because another thread frees it.
-/// Freeing many small allocations from there would keep the shard's allocator locked.
+/// Watched paths with their sessions. The list is built on the shard's thread but freed on another thread. Freeing many
+/// small allocations from there would keep the shard's allocator locked, so the whole list uses only three allocations.
 #[derive(Debug, Default)]
 pub(super) struct WatchList {
     text: String,
     sessions: Vec<SessionId>,
-    /// For each path, where it ends in `text` and where its sessions end.
+    /// For each path: its end offset in `text`, and the end offset of its watchers in `sessions`.
     ends: Vec<(usize, usize)>,
     /// Where the next slice starts in the table.
     position: usize,

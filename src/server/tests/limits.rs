@@ -77,8 +77,9 @@ fn large_multis_of_many_connections_are_all_answered() {
     server.stop();
 }
 
-/// The large multi produces so many watch events that the rest of its batch fires in bursts (see `shard::fan_out`). The
-/// single writes are answered in the middle of these bursts, and each event must still precede its response.
+/// A client writes to a znode that it watches: first a large multi, then single writes. The multi produces so many
+/// watch events that the shard fires the remaining events of the batch in groups (see `shard::fan_out`). The event of
+/// each single write must still arrive directly before that write's response.
 #[test]
 fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
     const SETS: usize = 2000;
@@ -106,8 +107,8 @@ fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
     server.stop();
 }
 
-/// There are more events than one turn copies to the watchers, so most of them are sent from shared blocks (see
-/// `shard::deferred`).
+/// The multis produce too many watch events to copy each one to every watcher. So the shard encodes most events once,
+/// into blocks that the watchers share (see `shard::deferred`). These events must still arrive before later responses.
 #[test]
 fn shared_events_arrive_before_the_responses_that_show_their_changes() {
     const SETS: usize = 5000;

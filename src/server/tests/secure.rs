@@ -61,8 +61,8 @@ fn write_on(stream: &mut (impl Read + Write), groups: i32) -> i32 {
     answered
 }
 
-/// TLS 1.2 cannot change its keys, so the server eventually closes the connection. It never does so between a request
-/// and its response.
+/// A TLS key may only encrypt a limited amount of data, and TLS 1.2 cannot change its keys. So the server eventually
+/// closes the connection, but only after it has answered every request that it has executed.
 #[test]
 fn a_connection_with_a_worn_key_ends_when_all_is_answered() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -120,7 +120,7 @@ fn a_client_is_served_between_the_handshakes_of_others() {
 fn gets_in(server: &Server, mut meanwhile: impl FnMut()) -> bool {
     let end = clock::now() + PATIENCE / 2;
     let is_served = || tls::secured(dial(server), Protocol::Tls13).write_all(&[0]).is_ok();
-    // The first attempts are refused, because a pending handshake gets some time before it is evicted.
+    // The first attempts are refused: the server waits a while before it evicts a stalled handshake to make room.
     std::iter::repeat_with(|| {
         meanwhile();
         is_served()
