@@ -71,7 +71,8 @@ pub enum Operation {
         offset: u64,
         /// The bytes to write. The whole buffer is written, and returned with the completion.
         block: BlockBuf,
-        /// Whether to write and sync in one operation. The disk chooses between a linked fdatasync and DSYNC.
+        /// Whether to write and sync in one operation. The implementation either links an fdatasync to the write, or
+        /// writes with the DSYNC flag.
         durable: bool,
     },
     /// Make everything written to the file so far durable.
@@ -119,7 +120,8 @@ pub struct Completion {
 pub struct Took {
     /// From submission until written. `None` if it cannot be separated from the sync.
     pub write: Option<Duration>,
-    /// From written until durable, or from submission if write and sync are combined. `None` if nothing was synced.
+    /// The time from the end of the write until the data is durable. If write and sync cannot be separated, the time of
+    /// both together. `None` if nothing was synced.
     pub sync: Option<Duration>,
 }
 
@@ -154,12 +156,13 @@ pub trait Disk: Send {
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError>;
     /// Like `submit`, for a directory operation. Both count toward the same limit.
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError>;
-    /// Collects completed operations into `done`. If `block` is true, first waits for a completion or for a wake-up
-    /// signal from a thread that has new work. Returns at once if nothing is in flight and the disk does not support
-    /// such a signal.
+    /// Collects completed operations into `done`. If `block` is true, first waits until an operation completes, or
+    /// until another thread wakes this one because it has new work. A disk that does not support such wake-ups returns
+    /// at once if no operation is in flight.
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError>;
-    /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. A completion or a
-    /// wake-up signal ends the sleep and stays pending for [`Disk::wait`]. A disk without a clock does not sleep.
+    /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. The sleep ends
+    /// early if an operation completes or another thread wakes this one. The next [`Disk::wait`] still sees that event.
+    /// A disk without a clock does not sleep.
     fn pause(&mut self, limit: Duration) {
         let _ = limit;
     }

@@ -132,7 +132,7 @@ pub struct DurableTree {
     clock: Box<dyn FnMut() -> WallTime + Send>,
     snapshot_every: u64,
     since_snapshot: u64,
-    /// Total cost of admitted batches, limited by `admit_through`.
+    /// The log space that all batches so far have used. The log core guarantees space up to `admit_through`.
     admitted: u64,
     admit_through: u64,
     full: bool,
@@ -282,8 +282,8 @@ impl DurableTree {
         self.drive(|storage| !storage.core.is_snapshotting())
     }
 
-    /// Finishes pending writes and writes the durable marker. Dropping the storage loses no data either, but omits the
-    /// marker.
+    /// Finishes pending writes, then writes the marker file, which records how far the log is durable. Dropping the
+    /// storage without this call loses no data, but the marker file is not updated.
     ///
     /// # Errors
     /// [`OperationError::Failed`].
@@ -304,8 +304,8 @@ impl DurableTree {
     }
 
     /// Commits a transaction: reserves log space, applies the transaction to the tree, then writes its record. The tree
-    /// changes first, because the record contains the tree's new digest. A failed write needs no rollback, because this
-    /// storage then rejects all further calls.
+    /// changes first, because the record contains the tree's new digest. If the write fails, the tree is not rolled
+    /// back. That is safe, because this storage then rejects all further calls.
     fn change(&mut self, op: OpCode, txn: Txn<'_>) -> Result<(), OperationError> {
         self.check_not_failed()?;
         let zxid = self.tree.view().zxid().next();

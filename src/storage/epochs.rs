@@ -18,14 +18,15 @@
 //!     20    4  CRC32 of everything before it; in version 3 at offset 24
 //! ```
 //!
-//! A *mark* is a flag in the epoch file that warns that the other data in the directory may be incomplete. Bit 0 means
-//! that the history is in doubt ([`Epochs::in_doubt`]). A file with an unknown mark is rejected. If the two files
-//! differ, a mark that is set in either file counts as set, because verifying a history again is harmless.
+//! A *mark* is a flag in the epoch file. It warns that the other data in the directory may be incomplete. Bit 0 means
+//! that the history is in doubt ([`Epochs::in_doubt`]). A file with an unknown mark is rejected. If only one of the two
+//! files has a mark, the mark counts as set. An unnecessary mark is harmless: it only causes the history to be verified
+//! again.
 //!
-//! A third file holds the history id ([`HistoryId`]). If the id and the epochs change together, this file is written
-//! first. If the file is damaged or missing, the id is unknown, and cannot show whether this server and its leader
-//! share a history. The server then compares its whole state with the leader's before it accepts the leader's state as
-//! a replacement.
+//! A third file holds the history id ([`HistoryId`]), which shows whether this server and its leader share a history.
+//! If the id and the epochs change together, this file is written first. If the file is damaged or missing, the id is
+//! unknown. The server then compares its whole state with the leader's state before it lets the leader's state replace
+//! its own.
 //!
 //! ```text
 //! epochs.history: offset size
@@ -115,10 +116,11 @@ impl From<Epochs> for EpochChange {
 /// The epochs read at startup.
 pub(super) struct Found {
     pub(super) epochs: Epochs,
-    /// Whether the files need rewriting. This is the case if a copy is corrupted, or if an epoch was derived from the
-    /// last zxid or from Apache's text files. The epochs must then be saved before anything is appended to the log.
-    /// Otherwise the next start would derive them from the transactions that a leader has sent in the meantime. A new
-    /// member would then appear to have taken part in the epoch of those transactions.
+    /// Whether the epoch files must be written. This is the case if a copy is corrupted, or if an epoch was derived
+    /// from the last zxid or from Apache's text files. The files must be written before anything is appended to the
+    /// log. For example, suppose that a new member without epoch files logs a leader's transactions of epoch 5 and
+    /// crashes. Its next start would derive the epochs from the last zxid, and the member would wrongly appear to have
+    /// taken part in epoch 5.
     pub(super) is_unsaved: bool,
 }
 
@@ -134,10 +136,10 @@ pub fn is_epoch_file(name: &str) -> bool {
 
 /// Reads the epochs and checks them against `last`, the last zxid of the local history (`QuorumPeer.loadDataBase`).
 ///
-/// Apache refuses to start if the history ends in a later epoch than `current`. This server starts, provided that
-/// `accepted` is at least that epoch. The situation is normal: a learner saves the history before the epoch, and may
-/// crash in between. Keeping the older `current` is safe, because a server with it loses every election against servers
-/// with the newer epoch.
+/// Apache refuses to start if the epoch of `last` is above `current`. This server starts, provided that the epoch of
+/// `last` is not above `accepted`. The situation is normal: a learner first saves the leader's history and then the new
+/// `current`, and may crash in between. Keeping the older `current` is safe, because the server then loses every
+/// election against servers with the newer epoch.
 ///
 /// # Errors
 /// If both files are damaged, or the epochs contradict each other or the history.
@@ -160,7 +162,8 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
     Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound })
 }
 
-/// The epochs of an Apache server whose history ends with `last`. An epoch without a file defaults to that of `last`.
+/// Returns the epochs of an Apache server whose history ends with the zxid `last`. If the file for an epoch is missing,
+/// the epoch of `last` is used instead.
 ///
 /// # Errors
 /// As for [`read`].
@@ -198,7 +201,7 @@ fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Res
 pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), StorageError> {
     if let Some(history) = change.history {
         match save_history(disk, history) {
-            // The epoch files need no new space, so save them even if the history id does not fit.
+            // The disk may be too full for the history id. Save the epochs anyway: their files need no new space.
             Ok(()) | Err(StorageError::Disk(DiskError::Full { .. })) => {}
             Err(error) => return Err(error),
         }
@@ -599,8 +602,9 @@ mod tests {
         assert_eq!(read(&mut disk, Zxid::ZERO).expect("sound").epochs, epochs(7, 5));
     }
 
-    /// ZOOKEEPER-4643: a learner saves the history before the epoch. So the saved epoch may lag behind the history, but
-    /// is never ahead of it.
+    /// ZOOKEEPER-4643: a learner first saves the leader's history, and then its current epoch. So the saved current
+    /// epoch may be lower than the epoch of the last zxid, but it never claims a history that the learner does not
+    /// have.
     #[test]
     fn a_history_ahead_of_its_epoch_is_taken_where_it_was_promised_and_refused_elsewhere() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));

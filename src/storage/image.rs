@@ -156,7 +156,8 @@ pub enum RecordKind {
     Znodes,
 }
 
-/// The payload offset and description of a decoding error. The frame's CRC was valid, so the writer was at fault.
+/// A decoding error: its offset in the payload, and a description. The frame's CRC was valid, so such an error means
+/// that the snapshot was written incorrectly.
 pub type ImageError = (usize, &'static str);
 
 /// A record of a snapshot.

@@ -66,8 +66,8 @@ struct UnderWay {
 enum Work {
     File(FileId, Operation),
     Remove(String),
-    /// A directory sync. It covers only the directory changes that were complete at its submission, and the value is
-    /// the number of those changes.
+    /// A directory sync. The value is the number of directory changes that were complete when the sync was submitted.
+    /// The sync makes only those changes durable.
     SyncNames(u64),
 }
 
@@ -141,7 +141,7 @@ struct Inode {
     bytes: Sparse,
     /// The contents known to be durable.
     synced: Sparse,
-    /// Sector numbers that differ, or may differ, from the medium.
+    /// The sectors written since the last sync. A power failure may lose their new contents.
     dirty: Vec<usize>,
     /// The end of the range that may have been written since the file was created or loaded. Writes of zeros count too.
     written: usize,
@@ -450,7 +450,7 @@ impl Device {
         Ok(())
     }
 
-    /// Frees the files that are not open and that no power cut can bring back.
+    /// Frees the memory of removed files, unless they are still open or a power failure could undo their removal.
     fn free_unreachable(&mut self) {
         let open = self.open.values().map(|(inode, _)| inode);
         let reachable = self.names.values().chain(self.names_synced.values()).chain(open);

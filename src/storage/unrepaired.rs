@@ -24,11 +24,11 @@ pub struct UnrepairedLog {
 /// The snapshot files that need a new name or must be removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SnapshotRepairs {
-    /// The installed snapshot that starts the log, if it still has its temporary name.
+    /// The zxid of the snapshot from the leader after which the log starts, if its file still has its temporary name.
     pub(super) installed: Option<Zxid>,
     /// Corrupted snapshots that recovery did not need.
     pub(super) damaged: Vec<Zxid>,
-    /// Snapshots of a replaced log.
+    /// The file names of snapshots that belong to an earlier log, which has been replaced.
     pub(super) obsolete: Vec<String>,
 }
 

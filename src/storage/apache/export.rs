@@ -1,8 +1,9 @@
 //! Exports our folder in Apache's formats: a snapshot, and a log with the records after it.
 //!
-//! A snapshot alone is not enough: Apache can only truncate uncommitted records if they are in its log. The log begins
-//! with a record that has the snapshot's own zxid. Without that record Apache could not truncate back to the snapshot,
-//! because `FileTxnLog.truncate` keeps the first record at or after its target.
+//! A snapshot alone is not enough. An Apache leader may tell this member to discard uncommitted transactions, and
+//! Apache can discard them only from its log. The log begins with a record that has the snapshot's own zxid. Without
+//! that record Apache could not truncate back to the snapshot, because `FileTxnLog.truncate` keeps the first record at
+//! or after its target.
 
 use std::io::{self, Write};
 
@@ -64,7 +65,8 @@ impl From<DiskError> for ExportError {
     }
 }
 
-/// Apache's `version-2` in `dataDir` and in `dataLogDir`, from which our data may have been imported.
+/// The Apache data from which our data may have been imported: the `version-2` folders in `dataDir` and in
+/// `dataLogDir`.
 pub struct Imported<'a> {
     /// The folder with the snapshots.
     pub snapshots: &'a mut dyn Disk,
@@ -120,7 +122,7 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // Prefer the imported files. Our snapshot may include uncommitted changes, which Apache could not truncate.
+    // If possible, copy Apache's own files: Apache could not truncate uncommitted changes that are in our snapshot.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -137,8 +139,8 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 }
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
-    // After a crash during synchronization, the last zxid may have an epoch above `current`. Apache would not start
-    // then, so raise `current`. This is safe: a log that reaches an epoch also has all history before that epoch.
+    // After a crash while synchronizing with a leader, the last zxid may have an epoch above `current`. Apache would
+    // refuse to start, so raise `current`. This is safe: a log that reaches an epoch has all earlier history too.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -178,9 +180,9 @@ fn convert(
     log.finish()
 }
 
-/// Copies the snapshot and the valid log records from the Apache folder that our data was imported from. It does so
-/// only if they still produce our state, with the zxid `last` and the same `digest`. Returns the number of records
-/// after the snapshot, or `None` if nothing was written.
+/// Exports by copying the snapshot and the valid log records from the Apache folder that our data was imported from.
+/// The files are copied only if replaying them gives our current state, that is, the zxid `last` and the tree digest
+/// `digest`. Returns the number of records after the snapshot, or `None` if nothing was written.
 fn copy_imported(
     Imported { snapshots, logs }: Imported<'_>,
     (last, digest): (Zxid, u64),

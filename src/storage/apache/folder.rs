@@ -197,7 +197,7 @@ impl Folder<'_> {
         let last = found.tree.view().zxid();
         match found.digests {
             Digests { last_matches: Some(false), matched: None } => Err(ReadError::Diverged { last }),
-            // Digests last matched in an earlier epoch. Its last records may be lost without a visible gap in zxids.
+            // Digests last matched in an earlier epoch. That epoch may lack its last records: zxids cannot show that.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
                 let doubt = format!(
@@ -208,8 +208,8 @@ impl Folder<'_> {
                 found.iter_mut().for_each(|found| found.doubts.push(doubt.clone()));
                 Ok(found)
             }
-            // The digests match, or the zxids prove that nothing is missing since the last match. Every member then
-            // computes this same tree, so a mismatch only means that Apache's leader logged a wrong digest.
+            // The digests match, or the zxids prove that no transaction is missing since the last match. In the second
+            // case every member computes this same tree, so Apache's leader must have logged a wrong digest.
             _ => Ok(Some(found)),
         }
     }
@@ -231,9 +231,10 @@ impl Folder<'_> {
         self.read(Damage::CutAt(cut), Zxid::MAX)
     }
 
-    /// Replays the log on the newest snapshot that has no change after `newest_max`. Loading a fuzzy snapshot leaves
-    /// out the znodes that the replay is expected to create. If the log turns out to have a gap, the replay may not
-    /// create them, so the snapshot is loaded a second time.
+    /// Loads the newest snapshot that has no change after `newest_max`, and replays the log on it. This may take two
+    /// passes. The first pass does not load the znodes created after the snapshot's zxid, because it expects the log to
+    /// create them. If the log turns out to have a gap, their transactions may be missing. A second pass then loads the
+    /// znodes created after the start of the gap from the snapshot.
     fn read(&mut self, damage: Damage, newest_max: Zxid) -> Result<Option<Found>, ReadError> {
         let cut = if let Damage::CutAt(cut) = damage { cut } else { Zxid::MAX };
         let mut followed_through = self.log_end.min(cut);
@@ -292,18 +293,18 @@ impl Folder<'_> {
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // A gap in the log after the older snapshot is fatal, except on a member: its leader will fill the gap.
+            // A gap in the log after the older snapshot is fatal, except on an ensemble member, whose leader fills it.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "cannot import: the newest snapshot is damaged, and the log after the older one has a gap");
                 return Err(damage.into());
             }
-            // The log may not rebuild the damaged snapshot: a snapshot from a leader can hold unlogged changes.
+            // The damaged snapshot may have come from a leader, and may then hold changes that are not in this log.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
-        // A missing log is normal on a member of a new ensemble. Reporting a doubt would keep it from voting.
+        // A member of a new ensemble has no log yet. Do not report that as a doubt, or the member could not vote.
         let is_unused_member = self.options.damage == Damage::StopBefore
             && last.counter() == 0
             && start.newest.counter() == 0
@@ -321,7 +322,7 @@ impl Folder<'_> {
             ));
         }
         let deleted_ephemerals = end_lost_sessions(&mut applied)?;
-        // Withdraw our session password key, because the passwords of Apache's sessions are not derived from it.
+        // Withdraw the key from which we derive session passwords: Apache did not use it for the imported sessions.
         applied.tree.change_session_key(KeyChange::Withdraw);
         Ok(Found {
             tree: applied.tree,
@@ -348,7 +349,7 @@ pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadErro
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // Session ids of server 255 also start with 0xff, but are not mistaken for TTLs: a timestamp follows that byte.
+    // Session ids of server 255 also start with 0xff. They differ from TTL owners, because a timestamp comes next.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

@@ -17,7 +17,7 @@ use crate::storage::image::ImageSource;
 /// The epochs of Apache's server, for a member of an ensemble.
 ///
 /// # Errors
-/// If they contradict each other or the history: an Apache server would refuse to start, too.
+/// If the epochs contradict each other or the zxid `last`. An Apache server would also refuse to start in that case.
 pub fn epochs_of(apache: &Standing, last: Zxid) -> Result<Epochs, StorageError> {
     epochs::of_apache(apache.accepted, apache.current, last)
 }
@@ -33,8 +33,9 @@ pub struct Import {
     pub apache: Standing,
 }
 
-/// Installs the state. `log` is our log, which must be empty. `log_ids` are two random ids: the first for that empty
-/// log, and the second for the log that follows the imported state.
+/// Writes the imported state to our folder. `log` is our log, which must be empty. `log_ids` are two random log ids.
+/// The first is used only to open the empty log. The second identifies the new log, which starts after the imported
+/// state.
 ///
 /// # Errors
 /// If the disk fails. Our folder then has all of the data or none.

@@ -17,9 +17,9 @@
 //!
 //! Apache's `snapshot.<zxid>` file holds the same data up to the "/", between a header and a checksum.
 //!
-//! Our snapshots hold the exact state at the packet's zxid. Apache's are fuzzy: they may contain later changes. The
-//! leader sends these changes again as idempotent transactions. [`SnapReader`] handles the two cases in which replay
-//! alone is not enough.
+//! A snapshot that our leader sends holds the exact state at the zxid of the SNAP packet. Apache's snapshots are fuzzy:
+//! they may also contain later changes. An Apache leader sends these changes again after the snapshot, as idempotent
+//! transactions. In two cases, replaying those transactions is not enough. [`SnapReader`] describes and handles both.
 
 mod bytes;
 pub mod dump;

@@ -72,7 +72,8 @@ impl Standing {
         self.log_end.map_or(0, |end| end.time_ms)
     }
 
-    /// Whether the last transaction is no later than that of `other`, by both zxid and time.
+    /// Whether this folder has nothing newer than `other`: its last transaction has neither a higher zxid nor a later
+    /// time.
     fn is_within(&self, other: &Self) -> bool {
         self.last() <= other.last() && self.time_ms() <= other.time_ms()
     }
@@ -104,7 +105,7 @@ pub struct Origin {
 /// transaction has this zxid.
 pub const OTHER_STATE: Zxid = Zxid(-1);
 
-/// The end of our history.
+/// The point at which the history in our folder ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnEnd {
     /// The last transaction.
@@ -128,7 +129,7 @@ impl OwnEnd {
 pub enum Decision {
     /// Use our folder.
     Own,
-    /// Use our folder, although Apache's server may have acknowledged transactions that it lacks.
+    /// Use our folder, although it may lack transactions that the Apache server has acknowledged.
     OwnInDoubt,
     /// Use Apache's folder.
     Apache,
@@ -140,7 +141,7 @@ pub enum Decision {
 pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
     let Some(own) = own else { return Decision::Apache };
     match origin {
-        // Apache has followed a newer leader. That leader may have truncated Apache's log without adding to it.
+        // Apache has since followed a newer leader. Its log may hold nothing new, but may have been truncated.
         Some(origin) if is_member && apache.current > origin.apache.current.max(Some(own.epochs.current)) => {
             Decision::Apache
         }
@@ -148,9 +149,9 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(origin) if apache.is_within(&origin.apache) && (is_member || apache.has_end_of(&origin.apache)) => {
             Decision::Own
         }
-        // Both folders end with the same transaction. The power failed before `origin` could record that.
+        // Both folders end with the same transaction, but the power failed before the `origin` file was updated.
         _ if own.is_end_of(apache) => Decision::Own,
-        // Apache's folder is older than `origin` recorded, so the operator may have restored a backup.
+        // Apache's folder is older now than when `origin` was saved. The operator may have restored a backup.
         Some(origin) if apache.is_within(&origin.apache) => Decision::Unknown,
         // Only Apache's folder has advanced.
         Some(origin) if origin.own == own.zxid && apache.last() >= own.zxid => Decision::Apache,

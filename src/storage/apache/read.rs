@@ -203,7 +203,7 @@ impl SnapReader {
                 Step::Taken(len) => {
                     at += len;
                     self.taken += len as u64;
-                    // The next item needs at least the 4 bytes of a count.
+                    // Every item begins with a 4-byte count or length, so wait for at least that much.
                     self.wanted = 4;
                 }
                 Step::Wants(len) => {

@@ -1,10 +1,11 @@
 //! Replaces a stopped server's data with one of Apache's snapshot files, for the admin command `restore`.
 //!
-//! The state is installed like a snapshot from a leader, and the replaced files are likewise kept for the operator. An
-//! ensemble member also gets a current epoch of zero, and a history id that is derived from the snapshot file
+//! The state is installed in the same way as a snapshot from a leader, so the replaced files are kept for the operator.
+//! On an ensemble member, the current epoch is also reset to zero, and the history id is derived from the snapshot file
 //! ([`HistoryId::after_restore`]). As a result, the member follows only a leader that was restored from the same file.
 //!
-//! The caller keeps the file and the [`Plan`] until [`install`] has succeeded, and repeats that call after a crash.
+//! The caller must keep the snapshot file and the [`Plan`] until [`install`] has succeeded. After a crash, the caller
+//! must call `install` again with them.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -94,7 +95,7 @@ impl State {
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
         // Clear the configuration, which may list another ensemble's members. A member writes its own at startup.
         tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
-        // Withdraw our session password key: the passwords of sessions that Apache created are not derived from it.
+        // Withdraw the key from which we derive session passwords: sessions that Apache created do not use it.
         tree.change_session_key(KeyChange::Withdraw);
         let mut applied = Applied::new(tree, sessions);
         end_lost_sessions(&mut applied).map_err(|error| unusable(error.to_string()))?;
@@ -102,8 +103,8 @@ impl State {
         Ok(Self { tree: applied.tree, sessions: applied.sessions, hash })
     }
 
-    /// Chooses the history id for the member whose folder is `disk`, and whose tree has the [`fingerprint`] `current`.
-    /// All members of an ensemble choose the same id.
+    /// Chooses the history id that an ensemble member has after the restore. `disk` is the member's folder, and
+    /// `current` is the [`fingerprint`] of its tree before the restore. All members of an ensemble choose the same id.
     ///
     /// # Errors
     /// If the epoch files cannot be read.
@@ -152,7 +153,7 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // The old history id must not stay in use. On a full disk this call fails, while `epochs::save` skips the id.
+        // Save the new id separately: on a full disk `epochs::save` would silently keep the old id, but this fails.
         epochs::save_history(disk, plan.history)?;
         epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
     }

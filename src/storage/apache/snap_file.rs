@@ -9,7 +9,8 @@
 //! i64 the last zxid, and again checksum and "/" (since 3.9)
 //! ```
 //!
-//! The last two lines above are optional trailers. Their zxids give the newest change that the fuzzy body may contain.
+//! The last two lines above are optional trailers. The body is fuzzy: it may contain changes after the zxid in the file
+//! name, up to the highest zxid in these trailers.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -57,8 +58,8 @@ pub(super) fn read(
 
 /// Reads an uncompressed snapshot file from a stream. Besides the tree, it buffers one record and 256 KiB.
 ///
-/// Znodes created after `zxid` and up to `log_end` are left out, because the caller replays their creation. `name`
-/// appears in errors. `progress` receives the number of bytes read.
+/// The caller replays the log from `zxid` up to `log_end`. Znodes created in that range are not loaded, because the
+/// replay creates them. `name` appears in errors. `progress` receives the number of bytes read.
 ///
 /// # Errors
 /// If the stream fails, is corrupted or exceeds the limits.

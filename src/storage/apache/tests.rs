@@ -1,5 +1,5 @@
-//! Apache's own classes generated the fixture (see `tests/apache_snapshot`). The tests in `tests/apache_snapshot.rs`
-//! check that they can read our output.
+//! Apache ZooKeeper's own Java classes generated the fixture (see `tests/apache_snapshot`). The tests in
+//! `tests/apache_snapshot.rs` check the other direction: that those classes can read our output.
 
 use std::fmt::Write;
 
@@ -263,7 +263,7 @@ fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
     drop(tree.create_version());
 }
 
-/// Parents precede their children in a tree of any width and depth. A slice may end after any znode.
+/// The writer puts parents before their children in a tree of any width and depth, even if it pauses after any znode.
 #[test]
 fn a_wide_and_deep_tree_goes_through() {
     let mut tree = Tree::new(options());

@@ -23,7 +23,7 @@ pub(super) const HEADER_LEN: usize = 16;
 const HEAD_LEN: usize = 12;
 /// Ends every record.
 pub(super) const END: u8 = b'B';
-/// The maximum length of a record. Apache could write a longer one only if its `jute.maxbuffer` were even larger.
+/// The maximum length of a record. Apache writes a longer record only if `jute.maxbuffer` is set above this value.
 const RECORD_LEN_MAX: usize = 512 << 20;
 /// Bytes read at once.
 const PIECE_LEN: usize = 256 << 10;
@@ -149,9 +149,9 @@ impl TxnLog {
         }
     }
 
-    /// Skips the invalid record that [`Self::look`] has examined: moves to its last byte, if the record's length can be
-    /// determined. The search for the next record must not look into this record's data, which comes from a client and
-    /// may resemble a record. Returns whether the invalid record was written completely.
+    /// Skips the invalid record that [`Self::look`] has examined, by moving to its last byte. This is possible only if
+    /// the record's length can be determined. Skipping keeps the search for the next record out of this record's data,
+    /// which comes from a client and may resemble a record. Returns whether the invalid record was written completely.
     fn skip_bad_record(&mut self) -> bool {
         let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
         let (sum, Some(len)) = decode_head(head) else { return false };
@@ -234,7 +234,7 @@ impl TxnLog {
         const ZEROS_BEFORE: usize = 8;
         loop {
             let rest = &self.buffer[self.at..];
-            // `is_zero` is much faster than the search, and most of a preallocated file is zeros.
+            // Test with `is_zero` first: it is much faster than `position`, and a preallocated file is mostly zeros.
             if !is_zero(rest)
                 && let Some(zeros) = rest.iter().position(|&byte| byte != 0)
             {
@@ -267,7 +267,7 @@ impl TxnLog {
         }
     }
 
-    /// Whether the record at [`Self::at`] has a header that a server may have written.
+    /// Whether the record at [`Self::at`] begins with a plausible transaction header.
     fn is_transaction(&self) -> bool {
         let payload = &self.buffer[self.at + HEAD_LEN..];
         TxnHeader::decode(&mut Reader::new(payload)).is_ok_and(|header| header.zxid > Zxid::ZERO)

@@ -14,7 +14,8 @@ pub(super) struct Activity {
     /// When the last frame was submitted.
     appended_at: Option<Instant>,
     has_appended_since_tick: bool,
-    /// Between the last two ticks, the core had no frame to write, and no snapshot was in progress at the last tick.
+    /// Whether the core was idle between the last two ticks. Idle means that it had no frame to write in that interval,
+    /// and that no snapshot was in progress at the end of the interval.
     has_rested: bool,
 }
 
@@ -35,7 +36,7 @@ impl Activity {
         self.has_rested
     }
 
-    /// Whether the last frame is so old that probably no client is waiting for the device.
+    /// Whether the last frame was submitted so long ago that probably no client is waiting for the device.
     pub(super) fn is_idle(&self, now: Instant) -> bool {
         self.appended_at.is_none_or(|at| now.since(at) > IDLE)
     }

@@ -83,8 +83,8 @@ impl BackgroundSlot {
         self.is_turn_due = true;
     }
 
-    /// Returns whether background work should be tried before the next frame. Clears `is_turn_due`, so the work gets
-    /// only one such turn per frame.
+    /// Returns whether the core should try to start background work before it submits the next frame. The call clears
+    /// `is_turn_due`, so it returns `true` at most once per frame.
     pub(super) fn take_turn(&mut self) -> bool {
         mem::take(&mut self.is_turn_due)
     }
@@ -97,7 +97,9 @@ impl BackgroundSlot {
 }
 
 impl LogCore {
-    /// Whether a background slice may run now: always if the log is quiet, otherwise one per frame.
+    /// Whether a slice (one short step of background work) may run now. While frames are being written, each frame
+    /// allows one slice. There is no limit if no batch is queued or being written, or if the next frame waits for disk
+    /// space or for a snapshot.
     fn slice_allowed(&self) -> bool {
         self.background.has_slice
             || self.frames.is_refused()
@@ -148,13 +150,13 @@ impl LogCore {
         if self.is_closing() || !self.slice_allowed() {
             return Ok(false);
         }
-        // The purge goes first, but it pauses between its steps, so zero-filling and snapshots still run often.
+        // The purge has priority. It cannot starve zero-filling and snapshots, because it pauses between its steps.
         if self.do_purge(disk)? || self.zeroing.pays_off() && !self.waits_for_snapshot() && self.do_zero(disk)? {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // During a pause of background work, no completion will wake the caller, so ask it for another step. If a frame
-        // is in flight, that is not needed: the frame's completion triggers the next step.
+        // If background work is pausing and no frame is in flight, no I/O completion will wake the caller. Return
+        // `true` in that case, so that the caller calls `step` again and the work resumes after the pause.
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {

@@ -17,7 +17,8 @@ pub(super) enum Control {
     Install { source: Box<dyn SnapshotSource>, log_id: u64 },
 }
 
-/// Commands that wait for all earlier appends, each with the last zxid it waits for.
+/// The queue of control commands. Each entry also holds the zxid of the last record that was appended before the
+/// command. The command waits until that record is written.
 #[derive(Default)]
 pub(super) struct Controls(VecDeque<(Zxid, Control)>);
 

@@ -142,7 +142,8 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Seals a batch and submits it to the current segment. `opening` says that it is the segment's first frame.
+    /// Completes a batch's frame header and CRCs, and submits the frame to the current segment. `opening` is true for
+    /// the segment's first frame, which is written together with the segment header.
     fn write_frame(&mut self, disk: &mut dyn Disk, batch: Batch, opening: bool) -> Result<(), DiskError> {
         self.room.consume(batch.cost());
         self.frames.records += u64::from(batch.records());
@@ -190,7 +191,7 @@ impl LogCore {
         if append.opening
             && let Some(segment) = &mut self.segments.current
         {
-            // This frame's write included the segment header. Without `force_sync`, it is not durable yet.
+            // This write included the segment header. The header is now durable only if `force_sync` is on.
             segment.opened = self.options.force_sync;
         }
         self.frames.durable = append.after;

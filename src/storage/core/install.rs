@@ -19,8 +19,10 @@ use crate::storage::unrepaired::UnrepairedLog;
 
 impl LogCore {
     /// Starts a new log after the leader's snapshot, and reports the result. The snapshot must be durable under its
-    /// [`installed_name`]. `is_foreign` means that the local state belongs to a history unrelated to the leader's. The
-    /// files of that state are then kept for the operator, instead of those of a state that was replaced earlier.
+    /// [`installed_name`].
+    ///
+    /// `is_foreign` means that the local state belongs to a history unrelated to the leader's. The local state's files
+    /// are then kept for the operator, and any files kept from an earlier replacement are removed.
     pub(super) fn do_replace(
         &mut self,
         disk: &mut dyn Disk,
@@ -30,8 +32,8 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // Remove the earlier kept files before the new log starts. Otherwise a restart after a power failure would
-            // keep those files and remove the state that is being replaced now.
+            // Remove the files kept from an earlier replacement first. Only one old state is kept, so a restart after a
+            // power failure would otherwise keep those files and delete the state that is being replaced now.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -66,8 +68,8 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
         Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
         begun => begun?,
     }
-    // From here on only the snapshot and the new log are valid. The next steps can run out of space, even for directory
-    // updates, but there is no rollback.
+    // The new segment is in place, so the old state is no longer valid. The remaining steps can still fail on a full
+    // disk, because even directory updates need space. Such a failure does not restore the old state.
     disk.sync_directory()?;
     let is_void =
         |name: &str| snapshot_zxid(name).is_some() || segment_sequence(name).is_some_and(|other| other != sequence);

@@ -85,8 +85,8 @@ impl Options {
     }
 
     /// Allows shorter segments if disk space is low. Short segments are sized for records of up to `record_len` bytes,
-    /// and a longer record gets a longer segment. Even with the shortest segments, the log has space for one record of
-    /// `record_len` bytes plus `besides` more bytes, however full the previous segment is.
+    /// and a longer record gets a longer segment. The minimum segment length is chosen so that the log can still accept
+    /// one record of `record_len` bytes plus `besides` more bytes. This holds however full the previous segment is.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -122,8 +122,8 @@ impl Options {
     /// Maximum bytes wasted at the end of a segment. Space is wasted when the next record does not fit there, and when
     /// a batch is split across two segments and needs a second frame header.
     ///
-    /// An unusually long record may waste more than this. Later batches may then have to wait until one more segment is
-    /// allocated.
+    /// With short segments, a record that is longer than the segments are sized for may waste more than this. Later
+    /// batches may then have to wait until one more segment is allocated.
     pub(super) fn waste_max(&self) -> u64 {
         let usual = self.short_segments.map(|short| FrameLayout::of(short.record_len + RECORD_HEADER_LEN).len);
         (usual.unwrap_or_else(|| self.record_frame_len_max()) + 2 * BLOCK_LEN) as u64
@@ -134,7 +134,8 @@ impl Options {
 pub enum Command {
     /// Append the batch. [`Report::Durable`] confirms it. Zxids must increase from batch to batch.
     Append(Batch),
-    /// Write this version as a snapshot. The result is [`Report::SnapshotDone`] or [`Report::SnapshotFailed`].
+    /// Write this version of the tree as a snapshot. The result is [`Report::SnapshotDone`] or
+    /// [`Report::SnapshotFailed`].
     Snapshot(Box<dyn SnapshotSource>),
     /// Truncate the log after the last record whose zxid is at most `to`. Runs after all earlier appends. The caller
     /// must not append until [`Report::Truncated`], and then only records after the truncation point. A snapshot in
@@ -171,7 +172,7 @@ pub enum Report {
     Durable {
         /// The last such transaction.
         through: Zxid,
-        /// How long the disk took for the frame that ends there.
+        /// How long the disk took to write the frame whose last record is `through`.
         took: Took,
     },
     /// Grants log space. The caller adds up the [`Batch::cost`] of all batches that it has admitted since the core was
@@ -190,7 +191,7 @@ pub enum Report {
     SnapshotDone(SnapshotDone),
     /// A snapshot failed and its file was removed. The log continues.
     SnapshotFailed {
-        /// The version's zxid.
+        /// The zxid of the failed snapshot.
         zxid: Zxid,
         /// The cause.
         error: StorageError,

@@ -3,9 +3,9 @@
 //! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
 //! without the suffix.
 //!
-//! If the state is replaced several times, only the oldest state is kept, because the later ones came from the leader.
-//! There is one exception. If the leader's snapshot belongs to an unrelated history, the state that it replaces is
-//! kept, and the oldest state is removed.
+//! If snapshots from the leader replace the state several times, only the first replaced state is kept, because the
+//! later states came from the leader. The exception is a snapshot whose history is unrelated to the local one. The
+//! state that such a snapshot replaces is kept, and the state that was kept before is removed.
 //!
 //! The kept state is removed after two more snapshots, or when the disk is full. A state that is too large is not kept
 //! at all.
@@ -36,8 +36,9 @@ pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Renames the obsolete files `void` so that they are kept for the operator. Only the files of one replaced log are
-/// kept, and the others are removed. Files of the current log, whose id is `own`, are always removed.
+/// Keeps or removes each of the obsolete files in `void`. A file is kept for the operator by adding the suffix
+/// `.replaced`. All kept files must belong to the same replaced log, so files of any other log are removed. Obsolete
+/// files of the current log, whose id is `own`, are always removed.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {

@@ -19,9 +19,10 @@
 //! full disk is detected before a transaction is accepted. If the next segment cannot be allocated, the report says so,
 //! and every tick retries.
 //!
-//! A failed write or sync is fatal: [`Report::Failed`] is the last report, and nothing is acknowledged after it. Data
-//! in flight may or may not be on the medium, and a successful retry of a failed sync proves nothing. The only safe
-//! action is to restart and recover.
+//! A write or sync of the log that fails is fatal, except for a write that only ran out of space, which is retried.
+//! After a fatal error, [`Report::Failed`] is the last report, and nothing more is acknowledged. Data in flight may or
+//! may not be on the medium, and a successful retry of a failed sync proves nothing. The only safe action is to restart
+//! and recover.
 //!
 //! Acknowledged blocks are never rewritten, so a torn write can only damage unacknowledged data.
 mod activity;
@@ -248,8 +249,8 @@ impl LogCore {
     }
 
     fn try_step(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        // Background work normally runs while a frame is in flight. If the frame completed within `submit`, run that
-        // work before the next frame. Otherwise sustained load would starve segment preallocation and snapshots.
+        // Background work normally starts while a frame is in flight. If the last frame completed too soon for that,
+        // start the work before the next frame. Otherwise constant load would starve preallocation and snapshots.
         let is_turn_first = self.background.take_turn() && !self.is_appending();
         if !is_turn_first && self.submit_append(disk)? {
             // Return before any background work, so that the caller collects the frame's completion without delay.

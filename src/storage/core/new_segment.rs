@@ -1,10 +1,11 @@
-//! Starts a segment that does not simply follow the end of the log. Truncation, snapshot installation and repair use
-//! it to discard records atomically.
+//! Starts a new segment that continues the log from a chosen position, which need not be the current end of the log.
+//! Truncation, snapshot installation and repair use such a segment to discard records atomically.
 //!
-//! The commit is one rename. The new segment records where the log continues (see [`crate::storage::log::format`]). It
-//! is written as [`NEW_NAME`], synced, and renamed to the next sequence number. The directory holds the whole old log
-//! until that rename is durable, and the whole new log afterwards. Recovery skips the obsolete files, which are removed
-//! only after the rename. Acknowledged data is never overwritten.
+//! A single rename commits the change. The new segment's header records the position from which the log continues (see
+//! [`crate::storage::log::format`]). The segment is written as [`NEW_NAME`], synced, and renamed to the next sequence
+//! number. The directory holds the whole old log until that rename is durable, and the whole new log afterwards. The
+//! obsolete files are removed only after the rename, and recovery skips any that remain. Acknowledged data is never
+//! overwritten.
 
 use super::interface::Options;
 use crate::storage::blocking::{perform_now, remove_if_present, sync_now};
@@ -51,8 +52,8 @@ pub(super) fn begin_segment(
         None => base_frame(log_id, before),
     };
     let name = segment_name(sequence);
-    // Free the space of any segment that was preallocated under this number. After a power failure, the directory may
-    // hold that old segment, the new one, a partly written new one, or none of them.
+    // Remove a segment that was preallocated under this number, to free its space. A power failure during the next
+    // steps can leave that old segment, a partly written new one, the complete new one, or no segment at all.
     remove_if_present(disk, &name)?;
     remove_if_present(disk, NEW_NAME)?;
     disk.sync_directory()?;

@@ -9,8 +9,8 @@
 //!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! The purge pauses ([`REST`]) after it frees each piece. The pause is a duration, not a number of frames or steps,
-//! because their speed varies between machines.
+//! The purge pauses ([`REST`]) after it frees each piece. The pause is measured by the clock. Counting frames or steps
+//! instead would give a different pause on each machine.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -66,7 +66,8 @@ pub(super) struct Purge {
     needs_sync: bool,
     /// When the current pause started.
     rests_since: Option<Instant>,
-    /// Bytes written during the purge, minus bytes freed.
+    /// How far the purge lags behind new writes: the bytes written to the log and to snapshots during the purge, minus
+    /// the bytes that the purge has freed.
     written: u64,
 }
 
@@ -128,7 +129,7 @@ impl LogCore {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
         let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
-        // A segment is needed unless the next one starts at or before the oldest snapshot.
+        // A segment is unneeded if the oldest snapshot covers every record before the following segment.
         let unneeded = self.segments.in_use.iter().skip(1).take_while(|(_, base)| *base <= oldest).count();
         for left in (0..unneeded).rev() {
             let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };

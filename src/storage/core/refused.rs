@@ -5,9 +5,9 @@
 //! a power failure: nothing, the whole frame, or a torn write. All are safe, because the frame was not acknowledged.
 //!
 //! To free space for the records that are already admitted, the core first removes the preallocated next segment. From
-//! then on, it admits new records only while a next segment exists, so that it can free space in the same way again. It
-//! also stops zero-filling: on such a file system, only the first write to a preallocated block is guaranteed to have
-//! space.
+//! then on, the core admits new records only while a next segment exists, so that it can free space in the same way
+//! again. The core also stops zero-filling. On such a file system, only the first write to a preallocated block is
+//! guaranteed to have space, and that write should be a frame, not zeros.
 
 use std::mem;
 
@@ -24,7 +24,7 @@ impl LogCore {
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Normally a failed preallocation triggers this purge, but no segment is preallocated while the frame waits.
+        // A failed preallocation normally purges these files, but preallocation is suspended while the frame waits.
         self.give_up_kept();
         self.purge_kept();
     }

@@ -36,7 +36,7 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     disk.sync_directory()?;
     if log.repairs.behind_snapshot.is_some() {
         if let Some(epochs) = log.unsaved_epochs {
-            // Save the `in_doubt` flag first: once the new segment exists, a restart cannot see that the log lost data.
+            // Save the `in_doubt` flag (lost writes) first. After the repair, a restart can no longer detect the loss.
             epochs::save(disk, epochs.into())?;
         }
         let log = begin_after_snapshot(disk, log, options)?;
@@ -85,8 +85,8 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         } else if log.is_obsolete(&entry.name) {
             void.push(entry);
         } else if let Some(zxid) = damaged {
-            // This corrupted snapshot must not count toward `snapRetainCount`. Rename it, because the next start may
-            // never read the file and so would not notice the corruption.
+            // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. Under its old name, a
+            // later start that does not read the file would count it as valid.
             match disk.rename(&entry.name, &damaged_name(zxid)) {
                 Ok(()) => leftovers.push(damaged_name(zxid)),
                 // The disk is too full even for a rename. Keep the name; a later start may miss the corruption.

@@ -78,7 +78,7 @@ impl Room {
     pub(super) fn record_failed_allocation(&mut self) {
         self.is_full = true;
         self.may_retry = false;
-        // Report every failure, even a repeated one: a caller that sent a tick to retry waits for the result.
+        // Report even a repeated failure. The caller may have sent a tick to retry, and then waits for the result.
         self.is_report_due = true;
     }
 
@@ -94,9 +94,9 @@ impl Room {
         self.reported = Reported::default();
     }
 
-    /// Restarts the cost and space accounting from zero. The caller restarts its own count when it receives the report
-    /// that announces the reset. It appends nothing while it waits for that report, so no batch from the old count is
-    /// pending.
+    /// Restarts the cost and space accounting from zero. The caller resets its own total when it receives
+    /// `Report::Truncated` or `Report::Installed`. The two totals stay consistent, because the caller appends nothing
+    /// while it waits for that report.
     pub(super) fn reset(&mut self) {
         self.consumed = 0;
         self.reported = Reported::default();

@@ -156,8 +156,8 @@ impl LogCore {
             // A frame write has failed on a full disk, and a new segment would take the space that it waits for.
             return Ok(false);
         }
-        // Create the next segment only once the current segment's header is durable. If recovery finds a segment after
-        // one without a header, it reports data loss.
+        // Create the next segment only once the current segment's header is durable. Otherwise a power failure could
+        // leave a segment without a header followed by another segment, which recovery reports as data loss.
         let opened = self.segments.current.as_ref().is_none_or(|current| current.opened);
         let may = self.room.may_retry() && opened;
         if self.room.may_retry() && !opened && matches!(self.segments.next, Next::Absent) {

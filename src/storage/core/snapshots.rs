@@ -33,17 +33,19 @@ const INSTALL_SLICE_LEN: usize = 240 << 10;
 /// snapshot data in the device cache, and every operation slows other users of the device. In a measurement, a running
 /// snapshot raised the clients' p99 latency by 16 % with a pause of 1 ms, and by 4 % with this pause.
 const REST: Duration = Duration::from_millis(4);
-/// A snapshot pauses between slices only while the log has grown little since the snapshot started. The allowed growth
-/// is this factor times the snapshot bytes written so far, plus [`LEEWAY`], and at most [`LOG_GROWTH_BYTES_MAX`]. The
-/// limit exists because the new part of the log uses disk space and must be replayed at the next start.
+/// Limits how much the log may grow during a snapshot before the snapshot stops pausing between slices. The allowed
+/// growth is this factor times the snapshot bytes written so far, plus [`LEEWAY`]. It never exceeds
+/// [`LOG_GROWTH_BYTES_MAX`]. The limit exists because the new part of the log uses disk space and must be replayed at
+/// the next start.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
 /// Appends are throttled once the log has grown by this many records, or by `LOG_GROWTH_BYTES_MAX`, during a snapshot.
 const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
-/// While appends are throttled, the snapshot must advance by this many bytes for each byte of a log frame before the
-/// next frame is written. This limits how much log the next start must replay. Without throttling, a fully loaded
-/// server with 17 million znodes had to replay 10.8 million transactions.
+/// While appends are throttled, the snapshot must advance by this many bytes for each byte written to the log. For
+/// example, after a frame of 4 KiB, the next frame waits until the snapshot has advanced by 64 KiB. This limits how
+/// much log the next start must replay. Without throttling, a fully loaded server with 17 million znodes had to replay
+/// 10.8 million transactions.
 const SNAPSHOT_SHARE: u64 = 16;
 /// Appends are not throttled for a snapshot while more than this many bytes wait to be written. A follower that falls
 /// too far behind would need a full snapshot from its leader.
@@ -145,7 +147,7 @@ enum SnapshotStep {
     Records,
     /// The footer is written; the last sync is due.
     Sync,
-    /// It is being read back.
+    /// The snapshot file is being read back and verified.
     Check(Box<SnapshotReader>),
     /// Verified. Waits until the log is durable up to the snapshot's zxid.
     Publish,

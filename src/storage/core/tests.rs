@@ -453,7 +453,7 @@ fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
                 break;
             }
             failed += 1;
-            // The process restarts with the files that it sees, and then the power fails.
+            // Simulate a restart that sees the unsynced files, and cut the power while the core opens them.
             let mut log = unrepaired(&rig.disk, installed);
             // `unrepaired` does not check snapshots, so add the pending rename that recovery would report.
             let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
@@ -608,7 +608,7 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
-    // The truncation removes the preallocated segment to make space for a new one. Here that does not free enough.
+    // A truncation frees space by removing the preallocated segment. Shrink the disk so that this is not enough.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
     let Report::TruncateImpossible { error: StorageError::Disk(DiskError::Full { .. }), .. } = failed else {

@@ -34,7 +34,7 @@ impl LogCore {
                     }
                     Rewritten::NoRoom(error) => {
                         self.reopen_unchanged(disk)?;
-                        // The attempt removed the preallocated segment, so first report the lower space limit.
+                        // The attempt removed the preallocated segment, so first report that less space is left.
                         self.report_room();
                         self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
                     }
@@ -108,7 +108,7 @@ impl Truncation {
             begun => begun?,
         }
         disk.sync_directory()?;
-        // Commit point: the truncation is durable.
+        // The truncation is now durable, so the segments that it made obsolete can be removed.
         for entry in disk.list()? {
             if segment_sequence(&entry.name).is_some_and(|other| other > link.sequence && other != sequence) {
                 remove_if_present(disk, &entry.name)?;

@@ -58,7 +58,8 @@ impl Zeroing {
 }
 
 impl LogCore {
-    /// Whether a zero-fill in flight may overlap the next frame of at most `frame_len` bytes.
+    /// Whether a write of zeros is in flight that may overlap the next frame. The frame, which has at most `frame_len`
+    /// bytes, must then wait.
     pub(super) fn zeros_in_the_way(&self, frame_len: usize) -> bool {
         match (self.background.in_flight(), &self.segments.current) {
             (Some(Background::Zero { sequence, start, .. }), Some(current)) if *sequence == current.sequence => {

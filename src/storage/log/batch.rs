@@ -398,7 +398,7 @@ mod tests {
         let mut turn = 0;
         for prepare in [
             Box::new(|batch: &mut Batch| batch.prepare(5)) as Box<dyn FnMut(&mut Batch)>,
-            // Prepare only every other time, because the log core skips `prepare` when it is busy.
+            // The log core may skip `prepare` between two merges, so this case calls it only every other time.
             Box::new(move |batch| {
                 turn += 1;
                 if turn % 2 == 1 {

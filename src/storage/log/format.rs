@@ -72,11 +72,14 @@
 //!
 //! A *base frame* holds no record. It starts a segment for which no record exists yet, after a truncation or after a
 //! snapshot from the leader was installed. Such a segment is written as [`NEW_NAME`], synced and renamed, so it appears
-//! atomically. Each segment header has a *link*: the position at which the log ends in the previous segment. The link
-//! shows whether a truncation or a snapshot installation created the segment:
+//! atomically.
+//!
+//! Each segment header has a *link*: the position at which the log ends in the previous segment. The link shows whether
+//! a truncation or a snapshot installation created the segment:
 //! - If the link skips segments, the log was truncated at the linked position. The records after that position and all
 //!   skipped segments are obsolete.
-//! - If there is no link although the sequence number is above 1, a snapshot of this log has replaced all earlier data.
+//! - If there is no link although the sequence number is above 1, the log starts from a snapshot. That snapshot has
+//!   replaced all earlier data.
 //!
 //! Each record's CRC starts from the CRC of the previous record, and the first starts from the CRC32 of the log id.
 //! This *chain* ties each record to all earlier ones. So a misplaced record, block or file is detected even if it is
@@ -422,7 +425,7 @@ impl FrameLayout {
         if sectors <= TABLE_INLINE_MAX {
             return Self { len: blocks * BLOCK_LEN, sectors, table: None };
         }
-        // The table occupies whole sectors after the records. It also covers the padding sectors that follow it.
+        // The table fills whole sectors after the records. It also holds CRCs for the padding sectors after it.
         let table_start = (FRAME_HEADER_LEN + records_len).next_multiple_of(SECTOR_LEN);
         let mut table_sectors = 1;
         loop {

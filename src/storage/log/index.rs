@@ -168,7 +168,7 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // The newest segment may be too short. `Replay::finish` later checks whether a snapshot makes up for the loss.
+    // Accept a newest segment that is too short. `Replay::finish` rejects it unless the log ends before the snapshot.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

@@ -137,7 +137,7 @@ pub struct Replay<'a> {
 struct OpenSegment {
     /// The position after the last validated frame.
     at: Position,
-    /// Bytes already read from `at` on.
+    /// Bytes that were already read from the file but are not validated yet. They begin at `at`.
     ahead: Vec<u8>,
 }
 
@@ -154,10 +154,10 @@ struct Checked {
 pub struct ReplaySegment {
     /// File name.
     pub name: String,
-    /// Segment offset and length of the record bytes of each frame.
+    /// For each frame, the offset of its records in the segment, and their total length in bytes.
     frames: Vec<(usize, usize)>,
     bytes: Vec<u8>,
-    /// Where the bytes begin in the segment.
+    /// The offset in the segment at which `bytes` begins.
     base: usize,
     from: Zxid,
 }

@@ -307,7 +307,7 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
         FrameCheck::Good(frame) => {
-            // The first write lost only the header's sector. A torn write is the last one, so no data may follow it.
+            // Only the segment header was lost. With `forceSync` on, this is a torn write only if no data follows.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));

@@ -146,14 +146,14 @@ impl ReplayEnd<'_> {
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
-            // If the log is an older backup, copied file by file, it may contain stray later segments.
+            // A log that ends before the snapshot is an older copy, and may contain stray later segments. Allow those.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
                 let what = format!("the later segment {name} exists");
                 return Err(StorageError::Missing { file: segment_name(expected), offset: 0, what });
             }
             if is_unexpected && sequence > self.at.sequence + 1 {
-                // A segment is created only once the one before it has a durable frame. That frame has been lost.
+                // A segment is created only after the previous one has a durable frame, so such a frame was lost.
                 let what = format!("no valid frame, but the later segment {name} exists");
                 return Err(StorageError::damaged(segment_name(expected - 1), 0, what));
             }
@@ -162,8 +162,8 @@ impl ReplayEnd<'_> {
                 continue;
             }
             let bytes = read_range(disk, &name, 0, len.min(SEGMENT_LEN_MAX) as usize)?;
-            // If no segment is in use, take the log id from the marker or the first frame. A wrong id is detected,
-            // because the CRC chain starts from the log id.
+            // The check needs a log id. If no segment header supplies one, take it from the marker or the first frame.
+            // A wrong id makes the check fail, because the CRC chain starts from the log id.
             let log_id = self
                 .index
                 .log_id
@@ -177,7 +177,7 @@ impl ReplayEnd<'_> {
                 Err((offset, what)) => return Err(StorageError::damaged(name, offset, what)),
                 Ok(Tail::Clean) => prepared = Some((sequence, len)),
                 Ok(Tail::Torn { offset, len }) => {
-                    // This may replace the entry for the previous segment's torn tail, which an earlier run handled.
+                    // This may overwrite the previous segment's torn tail in `torn`. An earlier run handled that tail.
                     repairs.torn = Some(TornWrite { file: name.clone(), offset, len });
                     repairs.obsolete.push(name);
                 }

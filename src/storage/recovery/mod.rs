@@ -7,10 +7,11 @@
 //! on another device, or after a restore from backups. The snapshot holds only transactions that were durable in the
 //! log, so the server continues from it. A snapshot without any log is handled in the same way.
 //!
-//! In both cases, writes that the server acknowledged after the snapshot are lost. So an ensemble member marks its
-//! history as in doubt ([`Epochs::in_doubt`]), and elections ignore its vote. The vote counts again once the member has
-//! received a leader's history, or once all other voters have reported their histories to it. The second condition lets
-//! an ensemble elect a leader after all its members were restored from backups.
+//! If the log is too old or missing, the writes that the server acknowledged after the snapshot are lost. So an
+//! ensemble member marks its history as in doubt ([`Epochs::in_doubt`]), and elections ignore its vote. The vote counts
+//! again once the member has received a leader's history, or once all other voters have reported their histories to the
+//! member. Without the second condition, an ensemble could not elect a leader after all its members were restored from
+//! backups.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.
@@ -55,7 +56,8 @@ pub struct Recovered {
     pub snapshot: Option<Zxid>,
     /// The size of its file; 0 if there was none.
     pub snapshot_len: u64,
-    /// Newer snapshots that were damaged and whose contents came from the log instead.
+    /// The errors of newer snapshots that were skipped because they are damaged. Their changes were replayed from the
+    /// log instead.
     pub passed_over: Vec<StorageError>,
     /// Transactions applied from the log.
     pub transactions: u64,
@@ -94,7 +96,7 @@ pub fn recover(
     }
     let mut has_lost_log = false;
     if let (None, Some(log_id)) = (tail.log_id, start.log_id) {
-        // There is a snapshot but no log, for example after a restore. Start a log after it, with its log id.
+        // There is a snapshot but no log, for example after a restore. Start a new log with the snapshot's log id.
         tail.log_id = Some(log_id);
         tail.end = Position::start(log_id, start.zxid);
         has_lost_log = true;
@@ -142,8 +144,8 @@ pub fn load(
     Ok((tree, sessions))
 }
 
-/// Releases the directory, recovers it and reopens it. Use it to get the state after a truncation
-/// ([`super::core::Report::Truncated`]). Space accounting restarts from zero.
+/// Makes `core` release the directory, recovers the state, and opens a new log core. Use it to get the state after a
+/// truncation ([`super::core::Report::Truncated`]). The new core counts the log space that it admits from zero again.
 ///
 /// # Errors
 /// As for [`recover`] and [`LogCore::open`]. No log core owns the directory afterwards.
@@ -164,9 +166,10 @@ pub fn reload(
 struct Candidates {
     /// Newest first, with their file names.
     snapshots: Vec<(Zxid, String)>,
-    /// The candidate that was installed but still has its temporary name, if any.
+    /// The zxid of a snapshot from the leader whose installation took effect, but whose file still has its temporary
+    /// name.
     installed: Option<Zxid>,
-    /// Obsolete snapshots of a replaced log.
+    /// The file names of obsolete snapshots. They belong to an earlier log, which a snapshot from the leader replaced.
     void: Vec<String>,
 }
 
@@ -184,7 +187,7 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
     }
     for name in names {
         let Some(zxid) = snapshot_zxid(&name) else { continue };
-        // A snapshot with an unreadable header counts as part of this log, so that its corruption is reported.
+        // A snapshot with an unreadable header is not treated as obsolete, so that its corruption is reported.
         let is_void = match own {
             Some(own) => SnapshotReader::log_of(disk, &name, zxid)?.is_some_and(|log_id| log_id != own),
             None => false,

@@ -164,8 +164,9 @@ fn create(tree: &mut Tree, path: &str) -> (Zxid, Vec<u8>) {
     (zxid, bytes)
 }
 
-/// A replaced state may have snapshots newer than the leader's. They are obsolete once the new log exists, even if
-/// a power failure prevents their removal.
+/// When a snapshot from the leader replaces the local state, the old local snapshots may have higher zxids than the
+/// leader's snapshot. Recovery must ignore them once the new log exists, even if a power failure prevented their
+/// removal.
 #[test]
 fn snapshots_of_a_replaced_log_are_void() {
     let how = core::Options { segment_len: 64 << 10, record_len_max: 6000, ..core::Options::default() };
@@ -225,7 +226,7 @@ fn snapshots_of_a_replaced_log_are_void() {
     assert!(with_void > 20, "{with_void} images had both logs' snapshots");
 }
 
-/// ZOOKEEPER-3231: corrupted snapshots counted as retained, and the only valid one was purged.
+/// ZOOKEEPER-3231: Apache counted corrupted snapshots among those to retain, and so purged the only valid snapshot.
 #[test]
 fn damaged_snapshots_do_not_count_and_go_when_enough_good_ones_are_there() {
     let how = core::Options { segment_len: 64 << 10, record_len_max: 6000, ..core::Options::default() };

@@ -11,10 +11,10 @@ pub use read::{SnapshotFrame, SnapshotReader};
 
 use crate::ids::Zxid;
 
-/// Target bytes of records per snapshot frame; a long record may exceed it. A snapshot is written one frame (a *slice*)
-/// at a time, between appends to the log. An append waits for at most one slice, which takes less than 100 µs to build.
-/// The value is slightly below a multiple of the block size. This leaves space for the frame header, and for the last
-/// record, which usually crosses the target.
+/// The target size of the records in one snapshot frame, in bytes. A long record may exceed it. A snapshot is written
+/// one frame (a *slice*) at a time, between appends to the log. An append waits for at most one slice, which takes less
+/// than 100 µs to build. The value is slightly below a multiple of the block size, so that the frame header and the
+/// last record, which usually crosses the target, need no extra block.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
 /// Supplies the records of one version, which must not change while it is read.
@@ -24,10 +24,10 @@ pub trait SnapshotSource: Send {
     /// Appends whole records to `out` until it holds `budget` bytes or none are left. Returns the number added, which
     /// is 0 only at the end.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
-    /// Whether this snapshot from the leader belongs to a history unrelated to the local state that it replaces. The
-    /// answer decides which files the log core keeps for the operator. The core keeps only one replaced state, normally
-    /// the oldest. If this returns `true`, the core removes that older state and keeps the one that is being replaced
-    /// now.
+    /// Whether this snapshot from the leader belongs to a history that is unrelated to the local state. When a snapshot
+    /// replaces the local state, the log core keeps the old files for the operator. It keeps only one such set of
+    /// files, normally the one from the earliest replacement. If this returns `true`, the core removes that earlier set
+    /// and keeps the files that are being replaced now.
     fn is_of_another_history(&self) -> bool {
         false
     }

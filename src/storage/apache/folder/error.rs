@@ -12,15 +12,15 @@ pub enum ReadError {
     /// A required file is unreadable, corrupted or missing.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A corrupted record loses transactions.
+    /// A log record is corrupted, and transactions would be lost because of it.
     #[error("{damage}")]
     DamagedLog {
-        /// Names file and offset.
+        /// The error that names the file and the offset of the corruption.
         damage: StorageError,
         /// The last transaction before the damage.
         last: Zxid,
     },
-    /// The zxid to cut at is before all snapshots.
+    /// The caller asked to discard all transactions after a zxid, but every snapshot is newer than that zxid.
     #[error("cannot cut at {cut}: the oldest snapshot already has the transactions up to {oldest}")]
     CutTooEarly {
         /// The requested zxid.

@@ -15,8 +15,8 @@ pub enum Damage {
     /// Return an error.
     #[default]
     Refuse,
-    /// Stop before the corrupted record. Also stop before a gap that the zxids or the digests reveal. The leader sends
-    /// the remaining transactions.
+    /// Stop the replay before the corrupted record, or before missing transactions that the zxids or the digests
+    /// reveal. This is for an ensemble member, which later receives the remaining transactions from its leader.
     StopBefore,
     /// Discard all transactions after this zxid. Earlier corruption is an error.
     CutAt(Zxid),
@@ -53,7 +53,7 @@ pub(super) struct Replay {
     /// transaction with that zxid, which shows that the log can replace that snapshot.
     pub(super) awaited: Option<Zxid>,
     damage: Damage,
-    /// All further records are dropped.
+    /// Whether the replay has stopped applying records. All further records are dropped.
     is_cut: bool,
     /// A corrupted record that may be harmless. If the next valid record leaves no gap in the zxids, nothing was lost:
     /// the corrupted record was a torn write, or the snapshot already contains its transaction.
@@ -144,7 +144,7 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // The damaged record is needed, so stop. The next "valid" record may be client data inside it.
+                        // Replay needs this record, so stop. What looks like the next record may be client data in it.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });
@@ -206,7 +206,7 @@ impl Replay {
         if !follows {
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
             if self.damage == Damage::StopBefore {
-                // Stop before the gap: the leader sends only transactions after the member's last zxid.
+                // Stop before the gap, so that the leader fills it: a leader sends only what follows our last zxid.
                 self.is_cut = true;
                 self.dropped += 1;
                 return Ok(zxid);

@@ -167,7 +167,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // The optional digest trailer may be cut short, except to 21 bytes: that is the length of a last-zxid trailer.
+        // A truncated digest trailer is ignored, unless 21 bytes remain: those are misread as a last-zxid trailer.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

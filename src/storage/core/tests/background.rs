@@ -196,8 +196,8 @@ fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
     }
 }
 
-/// While a snapshot holds its version of the tree, data that clients overwrite stays in memory. So the snapshot
-/// releases the version before it is verified, because verification may take as long as writing.
+/// While a snapshot holds its version of the tree, data that clients overwrite stays in memory. So the core releases
+/// that version before it verifies the snapshot file, because verification may take as long as writing.
 #[test]
 fn a_snapshot_gives_up_its_version_when_everything_is_written() {
     struct Held {
