@@ -46,13 +46,13 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
 /// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// An `auth` entry in an ACL stands for all of the client's authenticated identities. If the identities take at most
-/// this many bytes in total, each `auth` entry is expanded separately, as in Apache. Otherwise the `auth` entries are
-/// first merged into one, so that the identities are stored only once.
+/// An `auth` entry in an ACL stands for all of the client's authenticated identities. If the client has few identities
+/// and they take at most this many bytes in total, each `auth` entry is expanded separately, as in Apache. Otherwise
+/// the `auth` entries are first merged into one, so that the identities are stored only once.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
-/// A cached check result, with its ACL. The cache is keyed by the ACL's memory address, so it keeps the ACL alive to
-/// prevent another ACL from reusing that address.
+/// The cached result of a permission check, together with the ACL that was checked. The cache uses the ACL's memory
+/// address as its key. Holding the `Arc` keeps the ACL allocated, so that no other ACL can get the same address.
 type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 
 /// Caches the results of one request's permission checks, keyed by the ACL's memory address and the wanted permissions.
@@ -207,8 +207,9 @@ pub fn fixup<'a>(
     Ok(AclList::from_entries(stored.iter()))
 }
 
-/// How many times the client's identities are stored when an ACL with `brought` entries of the scheme `auth` is
-/// expanded. Normally they are stored once per entry. The result is 1 if [`with_one_auth`] merges the entries first.
+/// How many copies of the client's identities a stored ACL will contain. `brought` is the number of `auth` entries in
+/// the request's ACL. Normally each entry expands to one copy. The result is 1 if [`with_one_auth`] merges the entries
+/// first.
 pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
     let is_long = || identities.iter().map(Acl::len_with).sum::<usize>() > SHORT_IDENTITIES_BYTES;
     if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }

@@ -188,7 +188,7 @@ impl Scheme {
     /// Whether an ACL id is well formed for this scheme.
     pub(super) fn is_valid(self, id: &str) -> bool {
         match self {
-            // Java's `split(":")` drops trailing empty strings.
+            // Ignore trailing colons, as Apache does: Java's `split(":")` drops trailing empty strings.
             Self::Digest => id.trim_end_matches(':').split(':').count() == 2,
             Self::Ip => IpRange::parse(id).is_some(),
             Self::Sasl => names::is_principal(id),
@@ -256,8 +256,8 @@ pub fn authenticate(
     options: &Options,
 ) -> Result<Vec<Id<'static>>, AuthFailed> {
     match Scheme::named(scheme, options) {
-        // `sasl` and `x509` identities come from the SASL exchange and the TLS handshake, so reject an `auth` request
-        // for them. For `x509`, Apache verifies the certificate again, which gains nothing.
+        // Reject `auth` requests for `sasl` and `x509`: these identities come from the SASL exchange and the TLS
+        // handshake. Apache accepts the request for `x509`, but only verifies the same certificate again.
         None | Some(Scheme::Sasl | Scheme::X509) => Err(AuthFailed),
         // The caller has already disconnected a client that named another ensemble ([`EnsembleScheme::is_other`]).
         Some(Scheme::Ensemble) => Ok(Vec::new()),
@@ -294,7 +294,8 @@ pub fn x509_identities(subject: &str, options: &Options) -> Vec<Id<'static>> {
     ids
 }
 
-/// Adds an identity unless it is already present. Keeps the iteration order of Java's `ConcurrentHashMap`.
+/// Adds an identity unless it is already present. The list is kept in the order in which Java's `ConcurrentHashMap`
+/// would iterate over it, so that clients see the same order as with Apache.
 pub fn add_identity(identities: &mut Vec<Id<'static>>, id: Id<'static>) {
     if !identities.contains(&id) {
         identities.push(id);

@@ -64,7 +64,7 @@ impl Pipeline {
         ENVELOPE + self.options.txn_bytes_max
     }
 
-    /// The maximum bytes of paths in a `closeSession` record.
+    /// The maximum total length, in bytes, of the ephemeral paths that a `closeSession` record lists.
     pub(super) fn close_paths_bytes_max(&self) -> usize {
         CLOSE_PATHS_BYTES_MAX.min(self.options.txn_bytes_max)
     }

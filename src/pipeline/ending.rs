@@ -3,8 +3,8 @@
 //!
 //! 1. A `createSession` for the same session with the timeout [`ENDING_MS`] marks it as closing. A new leader expires
 //!    such a session at once. Apache's servers and earlier releases of this server do not recognize the mark. If the
-//!    client reconnected, they would keep the session although some of its ephemerals are gone. So as long as such a
-//!    server may become leader, every session ends in one transaction.
+//!    client reconnected, they would keep the session although some of its ephemerals are gone. While such a server may
+//!    become leader, long ends are therefore not used, and every session is closed in one transaction.
 //! 2. A series of `multi`s deletes the ephemerals. Each deletes a [limited number](super::Options::ending_step).
 //! 3. When the remaining ephemerals fit in one transaction, a normal `closeSession` ends the session.
 
@@ -64,8 +64,8 @@ impl Pipeline {
 }
 
 /// Whether this transaction begins a long end, which is the closing of a session in several transactions. Such a
-/// transaction is a createSession with both a special cxid and a special timeout. A client of an Apache follower cannot
-/// forge it, because the client cannot choose both values.
+/// transaction is a createSession with both a special cxid and a special timeout. Both values are checked to prevent
+/// forgery: a client of an Apache follower cannot choose both the cxid and the timeout.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

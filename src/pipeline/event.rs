@@ -8,8 +8,9 @@ use crate::tree::{self, AclEntry, Change};
 use crate::watch::{Tables, WatchTable, Watcher};
 use crate::wire::acl::{Id, Perms};
 
-/// Calls `hear` for each watcher that `change` triggers, and removes the triggered one-shot watches. [`may_hear`]
-/// decides whether the client is actually notified. Returns the number of watches that it visited.
+/// Calls `hear` for each watcher that `change` triggers, and removes the triggered one-shot watches. Returns the number
+/// of watches visited. This function checks no permissions: use [`may_hear`] to decide whether a client is actually
+/// notified.
 pub fn fire(watches: &mut WatchTable, change: &Change, hear: impl FnMut(Watcher)) -> usize {
     watches.fire(change.event, &change.path, tables_of(change), hear)
 }
@@ -23,8 +24,8 @@ pub const fn tables_of(change: &Change) -> Tables {
     }
 }
 
-/// Whether a client with these identities may be notified of a change. It needs READ permission on the znode
-/// (CVE-2024-23944). Its watch is consumed either way.
+/// Whether a client with these identities may be notified of a change. The client needs READ permission on the znode
+/// (CVE-2024-23944). A one-shot watch is consumed even if the client is not notified.
 pub fn may_hear(change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
     may_hear_under(&change.acl, identities, options)
 }

@@ -104,7 +104,8 @@ pub struct Awaiting {
     pub xid: Xid,
     /// An error that this server found before it forwarded the request ([`Route::Forward`](super::Route::Forward)).
     pub refused: Option<ErrorCode>,
-    /// For a multi: see [`create2s`](crate::wire::multi::create2s).
+    /// For a multi: the indices of the operations that the client sent as create2, whose results must include a stat.
+    /// See [`create2s`](crate::wire::multi::create2s).
     pub create2s: Vec<u32>,
 }
 
@@ -129,8 +130,9 @@ impl Pipeline {
     /// its term. `record` is encoded as in the log and in proposals. Changes that may trigger watches are appended to
     /// `changes`.
     ///
-    /// A digest mismatch is counted and reported but is not fatal (Apache's `DataTree.compareDigest`). This allows
-    /// following Apache leaders, whose snapshots are fuzzy.
+    /// A digest mismatch is counted and reported but is not fatal, as in Apache's `DataTree.compareDigest`. A fatal
+    /// mismatch would prevent following an Apache leader. Its snapshots are fuzzy (taken while the tree changes), so
+    /// the digests can differ for a while.
     ///
     /// An error transaction may repeat the last zxid: Apache's leader assigns no new zxid to a request that it cannot
     /// decode.

@@ -31,11 +31,12 @@ pub struct MemberOptions {
     pub local_sessions_upgrading: bool,
 }
 
-/// The highest zxid counter of a transaction. Apache's leader never proposes the maximum value.
+/// The highest zxid counter that a transaction may have. It is one below the counter's maximum, because Apache's leader
+/// never proposes the maximum.
 const COUNTER_LAST: u32 = Zxid::COUNTER_MAX - 1;
 
 impl Pipeline {
-    /// Switches to ensemble mode. The pipeline follows until it [leads](Self::begin_epoch).
+    /// Switches to ensemble mode. The pipeline acts as a learner until this server [starts leading](Self::begin_epoch).
     pub fn join(&mut self, ensemble: MemberOptions) {
         self.ensemble = Some(ensemble);
         self.sessions.learn();
@@ -81,8 +82,9 @@ impl Pipeline {
         self.sessions.committed(through);
     }
 
-    /// The sessions as of `zxid`, for snapshots. `zxid` must belong to a tree version that is not older than the last
-    /// [`committed`](Self::committed) transaction.
+    /// The sessions that existed at `zxid`, for writing a snapshot. `zxid` must be the zxid of a tree version. It must
+    /// not be older than the last [`committed`](Self::committed) transaction, because older undo information has been
+    /// discarded.
     pub fn sessions_at(&self, zxid: Zxid) -> Vec<(SessionId, i32)> {
         self.sessions.at(zxid)
     }
@@ -121,7 +123,7 @@ impl Pipeline {
     }
 
     /// Replaces the state with a snapshot from the leader, or with the state on disk after a log truncation. `last` is
-    /// the last zxid of the new state. A leader steps down.
+    /// the last zxid of the new state. If this server is leading, it steps down.
     ///
     /// # Panics
     /// As [`Pipeline::new`].
@@ -148,8 +150,8 @@ impl Pipeline {
     /// learner chooses the session id and sends the negotiated timeout as the body.
     ///
     /// `request.owner` identifies the link to the forwarding learner ([`Owner::learner`]). On the leader, that link is
-    /// the owner of the session. If `request.owner` is [`Owner::BARRED`], the request is not executed and produces only
-    /// a SESSION_MOVED error.
+    /// the owner of the session. The value [`Owner::BARRED`] instead marks a request that the learner was not allowed
+    /// to forward. Such a request is not executed and produces only a SESSION_MOVED error.
     pub fn process_forwarded(
         &mut self,
         now: WallTime,
@@ -195,7 +197,7 @@ impl Pipeline {
             // Do not revive a closing session, because some of its ephemerals may already be deleted.
             return self.commit_error(header, ErrorCode::SESSION_EXPIRED, sink);
         }
-        // Do not store the placeholder `MOVED` as the owner. The session's end must be reported to a real connection.
+        // `MOVED` is a placeholder, not a connection. Do not store it: the owner is notified when the session ends.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);

@@ -203,7 +203,8 @@ impl Pipeline {
         }
     }
 
-    /// On a leader: makes a local session global in a separate transaction. No client waits for it.
+    /// On a leader: makes a local session global by logging a createSession transaction for it. No client waits for a
+    /// reply to this transaction.
     ///
     /// # Panics
     /// If `session` is not a local session.
@@ -357,7 +358,8 @@ impl Pipeline {
         }
     }
 
-    /// Stops awaiting a session because its transaction has arrived. Returns its local connection.
+    /// Removes a session from the awaited sessions, because its createSession transaction has arrived. Returns the
+    /// connection of the session's client on this server.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
         // If the leader changed before the createSession was committed, the session may have become local again.
         let local = self.local.owner(session);
@@ -365,7 +367,8 @@ impl Pipeline {
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)
     }
 
-    /// Drops all awaited sessions after a leader change. Sessions that were local become local again.
+    /// After a leader change: stops waiting for the createSession transactions of all awaited sessions, because they
+    /// may never commit. A session that was being upgraded becomes local again.
     pub(super) fn forget_awaited(&mut self, mono: Instant) {
         for (session, awaited) in std::mem::take(&mut self.awaited) {
             if awaited.was_local && self.sessions.timeout_ms(session).is_none() {

@@ -27,7 +27,7 @@
 //! | [`read`] | answering reads and setting their watches |
 //! | `prep` | validation of writes |
 //! | `reconfig` | membership changes |
-//! | [`acl`] [`auth`] `path` [`quota`] `container` | one ZooKeeper rule each |
+//! | [`acl`] [`auth`] `path` [`quota`] `container` | ACLs, identities, parent paths, quotas, container cleanup |
 
 pub mod acl;
 pub mod auth;
@@ -220,12 +220,13 @@ pub enum Reopened {
 /// logging. Further violations are dropped.
 pub const EXCEEDED_MAX: usize = 64;
 
-/// Maximum bytes that a record adds to its transaction, for the header and digest.
+/// The maximum number of bytes by which a log record is longer than its transaction. They hold the header and digest.
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
-/// Maximum bytes of paths in a `closeSession` record. The limit keeps the record readable for Apache's servers. They
-/// reject packets and log records longer than `jute.maxbuffer` plus its extra size (together 2 MiB by default). An
-/// Apache server that rejects a record requests it again, and so never makes progress.
+/// The maximum total length, in bytes, of the ephemeral paths that a `closeSession` record lists. The limit keeps the
+/// record readable for Apache's servers. They reject packets and log records longer than `jute.maxbuffer` plus
+/// `jute.maxbuffer.extrasize` (together 2 MiB by default). An Apache server that rejects a record requests it again,
+/// and so never makes progress.
 pub const CLOSE_PATHS_BYTES_MAX: usize = 1 << 20;
 
 /// Owns the tree and the sessions, and validates and applies writes to them.
@@ -241,7 +242,8 @@ pub struct Pipeline {
     ensemble: Option<MemberOptions>,
     /// Sessions of this server only.
     local: Sessions,
-    /// Sessions of local clients whose createSession is pending on this server. Bounded by the number of clients.
+    /// Sessions whose client is connected to this server, but whose createSession has not been applied here yet. There
+    /// is at most one entry per client.
     awaited: BTreeMap<SessionId, Awaited>,
     /// The ensemble's members and synced servers, which the leader supplies for validating the next `reconfig`. If that
     /// request is valid, its new configuration is stored in `reconfigured`.
@@ -553,13 +555,13 @@ impl Pipeline {
             });
             self.logged(header, ErrorCode::OK)
         };
-        // A failed multi also carries a digest.
+        // Unlike an error transaction, a failed multi is logged with a digest.
         self.append_record(TxnRecord { header, txn, digest: self.digest() }, sink);
         done
     }
 
-    /// All earlier writes of the session are already applied, so the pipeline need not wait. The replica decides how
-    /// long the reply waits for the log or for other servers.
+    /// Answers a `sync` request immediately, because the pipeline has already applied all earlier writes of the
+    /// session. The caller (the replica) decides how long to hold the reply back for the log or for other servers.
     fn sync(&mut self, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
         if let Err(err) = self.session_state(request).any {
             return Done { close: true, ..self.unlogged(err) };
@@ -579,14 +581,14 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // As in Apache, any connection may close a session: no request follows a close, and expiry has no connection.
+        // Like Apache, skip the owner check. No request can follow a close, and an expiry comes from no connection.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
         // If the record has no list of ephemerals (`None`), each server looks them up in its own tree.
         let paths = self.closed_paths_len(session).map(|_| {
             let mut paths: Vec<Cow<'static, str>> =
                 self.tree.view().ephemerals(session).map(|path| Cow::Owned(path.to_owned())).collect();
-            // Apache uses hash set order. Sorting makes the record independent of the hash seed.
+            // Sort the paths so that the record does not depend on the hash seed. Apache leaves them in hash set order.
             paths.sort_unstable();
             paths
         });
@@ -689,7 +691,7 @@ impl Pipeline {
                 SessionState { any: Ok(()), global: Err(global) }
             }
             Err(SessionError::Unknown) => {
-                // An unknown session is accepted if another server created its id: it may be a learner's local session.
+                // Accept an unknown session whose id is from another server, because it may be local to that learner.
                 let is_foreign =
                     ensemble.local_sessions && (request.session.0 >> 56) & 0xFF != ensemble.server_id.0 & 0xFF;
                 let expired = Err(ErrorCode::SESSION_EXPIRED);
@@ -716,7 +718,8 @@ impl Pipeline {
     }
 }
 
-/// Why a request has no transaction.
+/// Why a request failed validation. `Refused` is always logged as an error transaction. `Undecodable` is logged only if
+/// a learner forwarded the request.
 enum NotPrepared {
     Undecodable,
     Refused(ErrorCode),

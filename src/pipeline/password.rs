@@ -1,9 +1,10 @@
 //! Session passwords and the key they are derived from (see `session::password`).
 //!
-//! A standalone server activates a key with its first new session, and the createSession transaction carries the key.
-//! In an ensemble, followers also choose session ids. An id encodes the key's generation, so a follower needs the key
-//! before it chooses one. The leader therefore activates the key in advance, in a separate transaction. Apache's
-//! servers treat that transaction as an error transaction, which has no effect.
+//! A standalone server activates a key when it creates its first session, and the createSession transaction carries the
+//! key. That does not work in an ensemble, where followers also choose session ids. A session id contains the
+//! generation number of the key, so a follower must know the key before it chooses an id. The leader therefore
+//! activates the key in advance, in a separate transaction. Apache's servers treat that transaction as an error
+//! transaction, which has no effect.
 
 use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
@@ -18,7 +19,8 @@ use crate::wire::session_key::{
 /// Local key settings, independent of the replicated state.
 #[derive(Default)]
 pub(super) struct KeyOptions {
-    /// The secret for the next key, if no key exists yet. `None` if this server does not use keys.
+    /// The secret from which this server builds a key if the replicated state has none yet. `None` if this server does
+    /// not use keys.
     secret: Option<Secret>,
     /// This server follows a leader that cannot use a key.
     is_suspended: bool,
@@ -41,14 +43,16 @@ impl Pipeline {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
 
-    /// Ends the suspension of the key when this server becomes leader. As leader, the server can use a key even if the
-    /// previous leader could not. If a key was suspended, the server must first withdraw that key.
+    /// Called when this server becomes leader. If the previous leader could not use session keys, this server had
+    /// suspended its own use of the key. This function ends the suspension, and records that the server must now
+    /// withdraw the suspended key (see `has_to_withdraw`).
     pub(super) const fn resume_key(&mut self) {
         self.keys.has_to_withdraw |= self.keys.is_suspended;
         self.keys.is_suspended = false;
     }
 
-    /// Whether the key must be withdrawn even if all members support it.
+    /// Whether this server, as leader, must withdraw the session key even if all members support keys. This is the case
+    /// if it earlier followed a leader that could not use keys, and so gave its clients Apache-style passwords.
     pub const fn has_to_withdraw_key(&self) -> bool {
         self.keys.has_to_withdraw
     }
@@ -62,7 +66,8 @@ impl Pipeline {
         }
     }
 
-    /// The effective key on this server.
+    /// The key with which this server computes and checks passwords. It is the replicated key, but is treated as
+    /// withdrawn if this server does not use keys or has suspended their use.
     fn session_key(&self) -> Option<SessionKey> {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         self.tree.view().session_key().map(|key| if is_used { key } else { key.withdrawn() })
@@ -103,12 +108,12 @@ impl Pipeline {
         }
     }
 
-    /// Builds the key to activate when no key is in use. If there was an earlier key, the new one has the same secret,
-    /// because clients may still hold passwords derived from that secret.
+    /// Builds the key to activate when no key is in use. If there was an earlier key, the new one gets a new generation
+    /// number but keeps the secret. Clients may still hold passwords derived from that secret.
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
-        // Pick a key generation that no existing session id contains: those sessions may have Apache-style passwords.
+        // Skip generations that appear in existing session ids, because those sessions may use Apache-style passwords.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
         let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
@@ -159,8 +164,9 @@ impl Pipeline {
         done
     }
 
-    /// The connections whose clients received passwords derived from the key that was just withdrawn. Local sessions
-    /// are excluded: they exist only on this server, so their passwords need not work on another.
+    /// The connections whose clients received passwords derived from the key that was just withdrawn. These clients
+    /// must reconnect to receive an Apache-style password, which every server accepts. Local sessions are excluded,
+    /// because they cannot move to another server.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

@@ -193,7 +193,7 @@ impl<'p> Prep<'p> {
         }
         let parent_cversion = parent.cversion.wrapping_add(1);
         let parent_pending = self.pending.is_some().then(|| Pending {
-            // Match the tree, which keeps the old cversion if the increment overflows.
+            // If the increment overflows, keep the old cversion, as the tree will when it applies the create.
             cversion: parent.cversion.max(parent_cversion),
             children: parent.children + 1,
             ..parent.to_pending()
@@ -317,7 +317,7 @@ impl<'p> Prep<'p> {
         Ok(Txn::Check { path: request.path.clone(), version })
     }
 
-    /// Whether a client of this session may ask for a `reconfig` at all.
+    /// The first checks of a `reconfig`: reconfiguration must be enabled, and the client's session must be valid.
     pub(super) fn may_reconfigure(&self) -> Result<(), ErrorCode> {
         if !self.options.reconfig_enabled {
             return Err(ErrorCode::RECONFIG_DISABLED);
@@ -392,7 +392,8 @@ impl<'p> Prep<'p> {
     }
 }
 
-/// The name of a sequential znode. In both Java and Rust, the width of ten characters includes the sign.
+/// The name of a sequential znode: `path` followed by `number`, padded with zeros to ten characters. As in Java, the
+/// minus sign of a negative number counts as one of the ten.
 pub(super) fn sequential(path: &str, number: i32) -> String {
     format!("{path}{number:010}")
 }

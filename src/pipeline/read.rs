@@ -23,7 +23,8 @@ use crate::wire::op::OpCode;
 use crate::wire::request::{PathKindRequest, PathWatchRequest, SetWatchesRequest, decode_path};
 use crate::wire::watch_event::{EventType, put_event_frame};
 
-/// The zxid of an event that answers setWatches: no transaction caused it (Apache's `WatchedEvent.NO_ZXID`).
+/// The zxid in a missed event that setWatches sends to a reconnecting client. Such an event is not tied to a
+/// transaction (Apache's `WatchedEvent.NO_ZXID`).
 const NO_ZXID: Zxid = Zxid(-1);
 
 /// The client that sent a read.
@@ -105,7 +106,7 @@ pub fn answer(
             if !matches!(refused, Refused::Midway) {
                 out.truncate(body_start);
                 if out.capacity() - out.len() > MULTI_READ_BYTES_MAX / 2 {
-                    // Free the capacity left by an oversized reply, because memory accounting does not see it.
+                    // Shrink the buffer after discarding a huge reply: memory accounting ignores unused capacity.
                     out.shrink_to_fit();
                 }
             }
@@ -119,8 +120,9 @@ pub fn answer(
     err
 }
 
-/// A `multiRead` is rejected if its reply exceeds this size before the last operation. Without a limit, a 1 MB request
-/// could read a large znode 60,000 times while the other clients of the shard wait.
+/// The size limit for the reply to a `multiRead`. The request is rejected if its reply has exceeded this size while
+/// operations remain. Without a limit, a 1 MB request could read a large znode 60,000 times while the other clients of
+/// the shard wait.
 pub const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
 /// Each listed child counts as this many additional bytes towards the limit of a `multiRead`. Listing a child takes
@@ -377,8 +379,8 @@ impl<'a> Answer<'a> {
         if request.watch { self.watch(&request.path, kind) } else { Ok(()) }
     }
 
-    /// Sets a watch. If it is rejected because too many watches have long paths, the whole request fails. The error
-    /// tells the client not to rely on the watch.
+    /// Sets a watch. The watch table limits watches on long paths and may reject this one. The whole request then fails
+    /// with BAD_ARGUMENTS, so that the client does not rely on a watch that was never set.
     fn watch(&mut self, path: &str, kind: WatchKind) -> Result<(), ErrorCode> {
         if self.watches.add(path, kind, self.asker.watcher) { Ok(()) } else { Err(ErrorCode::BAD_ARGUMENTS) }
     }

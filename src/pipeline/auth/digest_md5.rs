@@ -41,7 +41,8 @@ impl Users {
         Self(passwords)
     }
 
-    /// Whether this is the user's password. The duration reveals neither the password nor whether the user exists.
+    /// Whether `password` is the user's password. The time that the check takes reveals neither the password nor
+    /// whether the user exists.
     pub fn has_password(&self, user: &str, password: &str) -> bool {
         let known = self.0.get(user);
         is_equal(&Md5::digest(known.map_or("", String::as_str)), &Md5::digest(password)) && known.is_some()
@@ -60,7 +61,7 @@ pub enum Refused {
     /// Longer than [`MESSAGE_BYTES_MAX`].
     #[error("message of {0} bytes is too long")]
     TooLong(usize),
-    /// Not a list of directives.
+    /// The message is not a list of `key=value` pairs (directives).
     #[error("malformed: {0}")]
     Malformed(&'static str),
     /// A required directive is missing.
@@ -86,7 +87,7 @@ pub enum Step {
     Proved {
         /// The authenticated user name.
         user: String,
-        /// `rspauth`.
+        /// The `rspauth` directive, which the server sends to the client.
         token: Vec<u8>,
     },
 }

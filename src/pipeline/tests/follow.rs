@@ -52,8 +52,9 @@ struct Counts {
     only_forwarded: usize,
 }
 
-/// Sends each request to two servers. The bench processes it directly, and a leader processes it as a forwarded
-/// request. Each of the two servers has a follower that applies its records.
+/// Sends each request to two servers. The server of the test harness (`bench`) processes it as a request of its own
+/// client. `leader` processes it as a request that a learner forwarded. Each of the two servers has a follower that
+/// applies its records.
 struct Servers {
     bench: Bench,
     leader: Pipeline,
@@ -65,7 +66,7 @@ impl Servers {
     fn new(options: &Options) -> Self {
         let mut bench = Bench::with(options.clone());
         bench.authenticate("bob:secret");
-        // Act as an ensemble member, which logs create2 in a multi as create. A standalone server would not.
+        // Make the bench an ensemble member, so that it logs a create2 in a multi as create, as the leader does.
         bench.pipeline.ensemble = member();
         let (mut of_bench, mut leader, mut of_leader) = (follower(options), follower(options), follower(options));
         for pipeline in [&mut of_bench, &mut leader, &mut of_leader] {
@@ -183,7 +184,7 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // Allow the bound some slack, for a sequence number, a TTL, unused identities and a duplicate ACL entry.
+    // The bound may also count a sequence number, a TTL, identities or a duplicate ACL entry that the record lacks.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
 }
@@ -195,7 +196,7 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
     let mut open = vec![(servers.bench.session, ONE)];
     let mut next_owner = 2;
     for _ in 0..steps {
-        // Keep both zxids equal, because the leader logs some requests that the single server does not.
+        // Copy the leader's zxid to the bench, because the leader logs some requests that the bench does not log.
         servers.bench.pipeline.zxid = servers.leader.zxid();
         if open.len() < 3 || dice.roll(100) == 0 {
             let owner = Owner(next_owner);

@@ -48,7 +48,7 @@ fn sorted(record: &[u8]) -> Vec<u8> {
 #[test]
 fn what_apache_logs_and_answers() {
     let mut leader = pipeline();
-    // An ensemble member writes records that Apache 3.8.0 can read (ZOOKEEPER-4026).
+    // Use ensemble mode, which logs a create2 in a multi as create, like the recorded Apache 3.8.0 (ZOOKEEPER-4026).
     leader.ensemble = Some(MemberOptions::default());
     let mut follower = pipeline();
     follower.join(MemberOptions::default());

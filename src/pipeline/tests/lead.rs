@@ -221,7 +221,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
     let mut dice = Dice::of_seed(seed);
     let mut bench = led(Options { extended_types: true, ..Options::default() });
     bench.authenticate("bob:secret");
-    // This follower receives committed records during the run, and at the end all others that were not rolled back.
+    // This follower applies each record once it is committed. After a rollback it applies all remaining records.
     let mut follower = Bench::with(bench.pipeline.options().clone()).pipeline;
     follower.join(MemberOptions::default());
     let (mut epoch, mut rewinds, mut undone) = (1, 0, 0);

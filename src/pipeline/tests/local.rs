@@ -104,7 +104,7 @@ fn an_upgrade_that_is_taken_back_leaves_a_local_session() {
     bench.pipeline.upgrade(NOW, MONO, session, &mut sink);
     bench.pipeline.rewind(&version, MONO);
     assert!(bench.pipeline.is_local(session) && !bench.pipeline.sessions().is_live(session));
-    // Another leader has received the transaction, and commits it.
+    // The upgrade was rolled back here, but the next leader had received its transaction and commits it.
     bench.pipeline.follow(MONO, &log, &mut changes).expect("a record that can be followed");
     assert!(!bench.pipeline.is_local(session));
     assert_eq!(bench.pipeline.sessions().owner(session), Some(ONE));
@@ -149,7 +149,7 @@ fn ephemeral_on_local_session() {
     let forwarded = Request { op: OpCode::CREATE, body: &plain, ..forwarded };
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &forwarded, &mut sink).err, ErrorCode::OK);
-    // An unknown session with an id from the leader's own range cannot be local to a learner, so it is expired.
+    // If the leader does not know a session although the id is from its own range, it reports the session as expired.
     let own = Request { session: SessionId(bench.session.0 + 99), ..forwarded };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &own, &mut sink).err, ErrorCode::SESSION_EXPIRED);
 }

@@ -196,7 +196,8 @@ fn acl(entries: &[(Perms, &'static str, &str)]) -> AclList<'static> {
     AclList::from_entries(entries.iter())
 }
 
-/// Applies a transaction directly to the tree, to give a znode counter values that no client could produce.
+/// Applies a transaction directly to the tree, without validation. Tests use this to set a znode's version or cversion
+/// to a value near overflow, which would otherwise take billions of requests.
 fn replay(pipeline: &mut Pipeline, op: OpCode, txn: &Txn<'_>) {
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid: pipeline.zxid, time: NOW, op };
     assert_eq!(pipeline.tree.apply(&header, txn, &mut Vec::new()).err, ErrorCode::OK);

@@ -115,7 +115,7 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
         assert!(bench.pipeline.is_password_of(session, &told));
     }
 
-    // The next key applies only to new sessions.
+    // A key that is activated later protects only new sessions. The old session still accepts both passwords.
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
     assert!(
         leader.pipeline.is_password_of(session, &told) && leader.pipeline.is_password_of(session, &apaches(session))
