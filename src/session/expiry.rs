@@ -16,7 +16,7 @@ use crate::time::Instant;
 pub(super) struct ExpiryQueue {
     tick_ms: u64,
     buckets: BTreeMap<u64, Vec<SessionId>>,
-    /// Remaining sessions of the last bucket that ended, each with the bucket number.
+    /// The sessions of the most recently ended bucket that `pop_due` has not returned yet, each with the bucket number.
     due: VecDeque<(u64, SessionId)>,
 }
 

@@ -53,7 +53,7 @@ impl Journal {
         Some((entry.id, entry.before))
     }
 
-    /// The state at `zxid` of every session that a later transaction changed.
+    /// For every session that a transaction after `zxid` changed: the state that the session had at `zxid`.
     pub(super) fn before_all_after(&self, zxid: Zxid) -> BTreeMap<SessionId, Option<Session>> {
         assert!(self.forgotten <= zxid, "the sessions at {zxid} are forgotten: {} is committed", self.forgotten);
         // Iterate backwards, so that the oldest entry of each session wins.

@@ -45,8 +45,8 @@ impl Owner {
     /// real connection, because no connection has the slot number 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
-    /// Marks a request that the learner was not allowed to forward. It is rejected as if its session had moved, even if
-    /// it is a `closeSession`.
+    /// A placeholder owner for a request that a learner forwarded although it was not allowed to. The leader rejects
+    /// the request as if its session had moved, even if the request is a `closeSession`.
     pub const BARRED: Self = Self(u64::MAX - 1);
 
     /// The owner of sessions whose clients are connected to the learner on `link`.
@@ -394,7 +394,7 @@ impl Sessions {
     /// Extends every deadline by `pause`, a period during which the server served no client. No deadline moves later
     /// than one session timeout after `now`.
     pub fn postpone(&mut self, pause: Duration, now: Instant) {
-        // Rounded down, so that repeated pauses cannot move a deadline faster than the clock.
+        // Round down, so that many short pauses never extend a deadline by more than their total length.
         let buckets = (pause.as_millis() / self.queue.tick().as_millis()) as u64;
         for session in self.by_id.values_mut() {
             let latest = self.queue.bucket(now, session.granted_ms);
@@ -492,8 +492,8 @@ impl Sessions {
     pub fn expire_next(&mut self, now: Instant) -> Option<SessionId> {
         while let Some((bucket, id)) = self.queue.pop_due(now) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
-            // Skip stale bucket entries, and sessions that are already being closed. A partly closed session
-            // (`ENDING_MS`) is not skipped, because an earlier leader or run left its close unfinished.
+            // Skip stale bucket entries, and sessions that are already being closed. The exception is a partly closed
+            // session (`ENDING_MS`): a restart or leader change interrupted its close, so it must expire now.
             let ends_anyway = session.closing && session.timeout_ms != ENDING_MS;
             if ends_anyway || session.filed != bucket {
                 continue;

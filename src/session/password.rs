@@ -86,9 +86,10 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// Marks a session id that encodes a key generation: the two bits below the server id are `01`. In other ids these bits
-/// are part of a timestamp, so they could match by accident. That happens to Apache's ids only after nine years of
-/// uptime, and to the ids of our earlier releases only in the year 2048.
+/// Marks a session id that encodes a key generation: the two bits below the server id are `01`. In ids without a key
+/// generation, these two bits are part of a timestamp, so they could be `01` by accident. For ids from Apache, that
+/// happens only after nine years of uptime. For ids from earlier releases of this server, it happens only in the year
+/// 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
 /// Position of the six generation bits.
@@ -111,8 +112,9 @@ pub(super) struct KeyedIds {
 impl KeyedIds {
     const LOW: u64 = (1 << GENERATION_SHIFT) - 1;
 
-    /// Takes the server id and the start time from the server's first id ([`first_id`](super::first_id)). Ids stay
-    /// unique across restarts if the server creates at most 256 sessions per millisecond of its run.
+    /// Creates an allocator with the server id and the start time that are encoded in `first`
+    /// ([`first_id`](super::first_id)). Ids stay unique across restarts as long as the server creates at most 256
+    /// sessions per millisecond, averaged over its uptime.
     pub(super) const fn new(first: SessionId) -> Self {
         let first = first.0.cast_unsigned();
         Self { server: first & !(u64::MAX >> 8), next: (first >> 16 << 8) & Self::LOW }
