@@ -25,7 +25,8 @@ impl AclId {
     pub const OPEN: Self = Self(u32::MAX);
 }
 
-/// The maximum number of distinct ACLs. A znode stores the id in 29 bits, and all ones means [`AclId::OPEN`].
+/// The maximum number of distinct ACLs. A znode stores its ACL id in 29 bits. The value with all 29 bits set is
+/// reserved for [`AclId::OPEN`].
 pub(super) const ACL_IDS_MAX: u32 = (1 << 29) - 1;
 
 /// An ACL with precomputed data for permission checks.

@@ -2,9 +2,8 @@
 //!
 //! The cost is mostly cache misses, because each znode, its path and its entries in three maps are scattered in memory.
 //! Three measures reduce the misses. First, the session's list of ephemerals is removed in one step instead of path by
-//! path. Second, when these paths are sorted, a few bytes of each are copied into the array being sorted, so most
-//! comparisons need not read the paths. Third, the data for the next deletions is
-//! [prefetched](super::View::look_ahead).
+//! path. Second, the sort that orders these paths compares a copied excerpt of each path, so most comparisons need not
+//! read the paths themselves. Third, the data for the next deletions is [prefetched](super::View::look_ahead).
 
 use std::ops::Deref;
 
@@ -48,8 +47,9 @@ impl Tree {
         }
     }
 
-    /// Deletes one ephemeral of a session that is being closed in several transactions. These transactions carry no
-    /// session id. The session to report in the resulting `Change` is therefore read from the znode's `ephemeralOwner`.
+    /// Deletes one ephemeral of a session that is being closed in several transactions. The resulting `Change` must
+    /// name that session, but these transactions carry no session id. The id is therefore read from the znode's
+    /// `ephemeralOwner`.
     pub(super) fn delete_in_step(
         &mut self,
         path: &str,

@@ -52,7 +52,8 @@ impl IpRange {
         Self { bits, ..self }
     }
 
-    /// Finds the entries of the sorted `ranges` that contain this address, with one binary search per prefix length.
+    /// Finds the entries of `ranges` whose range contains this address. `ranges` must be sorted. The lookup takes one
+    /// binary search for each prefix length that occurs in `ranges`.
     pub(super) fn find_in<T>(self, ranges: &[(Self, T)]) -> impl Iterator<Item = &T> {
         let mut rest = ranges;
         std::iter::from_fn(move || {

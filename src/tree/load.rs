@@ -63,7 +63,7 @@ struct Siblings {
     parent_hash: u64,
     /// The path of one of these children.
     path: SharedStr,
-    /// Their index range in the part's `names`.
+    /// `from..to` is the index range of these children in the part's `names`.
     from: usize,
     to: usize,
     usage: Usage,
@@ -256,8 +256,8 @@ impl Loader {
     }
 }
 
-/// Gives each parent its child map, and records the number and size of its descendants. If `problem` is set, the load
-/// has already failed. The function then frees the child maps and returns that error.
+/// Gives each parent its child map, and records the number and size of its descendants. The caller passes `problem` if
+/// an earlier step of the load has failed. In that case this function only frees the child maps and returns that error.
 fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
     let mut parents = Vec::with_capacity(families.len());
     for (path, mut children, usage) in families {

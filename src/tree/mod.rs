@@ -13,9 +13,9 @@
 //! | [`view`](self) | `View`, `Version`, and `Walk`, a resumable iteration over a version |
 //! | [`succession`](self) | whether one state can be a successor of another |
 //! | [`load`](self) | `Loader`: builds a tree from a snapshot |
-//! | [`znode`](self) | `Znode`; `stat` has its stored metadata |
+//! | [`znode`](self) | `Znode`; its stored metadata is in the `stat` module |
 //! | `subtrees` | the number and size of each znode's descendants, for quotas and `getAllChildrenNumber` |
-//! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | one ZooKeeper rule each |
+//! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | digests, quotas, znode types, ACLs |
 //!
 //! Invariants, which the tests recompute from scratch:
 //! - Every znode except the root is listed by its parent, and every listed child exists.

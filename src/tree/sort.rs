@@ -2,8 +2,8 @@
 
 use super::map::SharedStr;
 
-/// Sorts paths. Most paths differ within the eight bytes after their common prefix. Those bytes are copied into the
-/// array being sorted and compared first, so most comparisons need not read the paths.
+/// Sorts paths. After the prefix that all paths share, most paths differ within the next eight bytes. These eight bytes
+/// are copied into the array being sorted and are compared first, so most comparisons need not read the paths.
 pub(super) fn sort_paths(paths: Vec<SharedStr>) -> Vec<SharedStr> {
     let Some(first) = paths.first().cloned() else { return paths };
     let alike = |path: &SharedStr| path.bytes().zip(first.bytes()).take_while(|(one, other)| one == other).count();

@@ -16,8 +16,9 @@ use super::map::{Heap, Map};
 use super::view::View;
 use super::znode::{Descendants, SubtreeId, Znode, split_path};
 
-/// A subtree is *large* if its descendants have at least this total [`weight`]. Each version stores the descendant
-/// count of every large subtree. Readers count smaller subtrees by visiting them, which takes up to 2 ms.
+/// A subtree is *large* if the [`weight`] values of its descendants add up to at least this number. Each version stores
+/// the descendant count of every large subtree. Readers count smaller subtrees by visiting them, which takes up to 2
+/// ms.
 pub(crate) const LARGE: u32 = 4096;
 
 /// The relative cost of visiting a znode. A visit hashes the path, so a long path counts like several znodes.
@@ -81,7 +82,8 @@ pub(super) struct Subtrees {
 }
 
 impl Subtrees {
-    /// Allocates a total for the znode at `path`, which gets its first child. [`Self::link`] must follow.
+    /// Allocates a total for the znode at `path`. Call it when the znode gets its first child, and then call
+    /// [`Self::link`] to connect the new total to that of the znode's parent.
     pub(super) fn open(&mut self, path: &str) -> SubtreeId {
         if path == "/" {
             return SubtreeId::NONE;
@@ -92,14 +94,16 @@ impl Subtrees {
         })
     }
 
-    /// Places `subtree`, which belongs to the znode at `path`, below the total of that znode's parent.
+    /// Links the total `subtree`, which belongs to the znode at `path`, to the total of that znode's parent. Later
+    /// changes follow this link to update the ancestors' totals.
     pub(super) fn link(&mut self, view: &View, subtree: SubtreeId, path: &str) {
         if let Some(total) = self.totals.get_mut(subtree.index()) {
             total.above = subtree_around(view, path);
         }
     }
 
-    /// Adds the `usage` of new children to `parent`, which is their parent's total, and to all totals above it.
+    /// Adds the `usage` of new children to the totals of all their ancestors. `parent` identifies the total of their
+    /// parent.
     pub(super) fn add(&mut self, parent: SubtreeId, usage: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -143,7 +147,7 @@ impl Subtrees {
             let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
                 _ if !usage.is_large() => _ = large.remove(heap, &subtree),
-                // Ancestors are correct if this count is: an earlier call updated them, or the changes cancel out.
+                // If this count already matches, so do the ancestors': they were updated, or the changes cancel out.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),
@@ -176,7 +180,7 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // Restore the parent links first. A total may have been reused since `was`, and then links to the wrong parent.
+        // Restore the parent links first: since `was`, a total may have been reused for a znode with another parent.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }

@@ -20,10 +20,11 @@ pub struct Loss {
 impl View {
     /// What would be lost if `other` replaced this state; `None` if `other` can be a later state of the same history.
     ///
-    /// A znode is identified by its path, czxid and ctime. In a later state of the same history, one of two things is
-    /// true of each znode. Either it still exists and is at least as new, or it is gone and its parent has changed
-    /// since. If none of the znodes exists in `other`, nothing proves a common history, and this also counts as a loss.
-    /// Ephemerals are ignored because they end with their sessions. Runs in time linear in the number of znodes.
+    /// A znode is identified by its path, czxid and ctime. In a later state of the same history, each znode of this
+    /// state either still exists and is at least as new, or has been deleted. A deletion must show in the parent's
+    /// pzxid, which must then be newer than this state. If none of the znodes exists in `other`, nothing proves a
+    /// common history, and this also counts as a loss. Ephemerals are ignored because they end with their sessions.
+    /// Runs in time linear in the number of znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
         let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
         let (mut first, mut lost) = (None, None);
@@ -35,7 +36,7 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // A deleted znode's parent must have changed since. A missing parent is checked in its own iteration.
+                // A deletion must have raised the parent's pzxid. A missing parent is checked in its own iteration.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

@@ -224,7 +224,7 @@ struct Pinned {
 }
 
 impl Version {
-    /// The pin must belong to the version whose roots the view shares.
+    /// Combines a view with the pin that keeps its nodes alive. `view` and `pin` must refer to the same version.
     pub(super) fn new(view: View, pin: Pin) -> Self {
         Self(Arc::new(Pinned { view, pin }))
     }

@@ -29,8 +29,9 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// At the end of each batch, the tree examines replaced map nodes and frees those that no version needs. It may examine
-/// this many nodes (about 0.1 ms of work), plus twice the number that the batch has replaced.
+/// Limits the work of freeing memory at the end of each batch. The tree then examines the map nodes that edits have
+/// replaced, and frees those that no version needs. It examines at most `RECLAIM_MIN + 2 * n` nodes, where `n` is the
+/// number of nodes that the batch has replaced. This minimum takes about 0.1 ms.
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -123,7 +124,8 @@ pub struct Tree {
     pub(super) options: Options,
     history: History,
     pub(super) subtrees: Subtrees,
-    /// The number of retired nodes after the last cut or reclaim.
+    /// The number of retired map nodes (replaced but not yet freed) after the last `create_version` or `reclaim`. The
+    /// increase since then shows how many nodes the current batch has retired.
     retired_before: usize,
 }
 
@@ -216,9 +218,9 @@ impl Tree {
 
     /// Ends a batch and returns a version of the current state.
     ///
-    /// Also frees nodes that no version needs. The call may examine more nodes than this batch retired, so that freeing
-    /// keeps up with the writes. The number is still limited, because a finished snapshot may release very many nodes,
-    /// and freeing them all at once would cause a long pause.
+    /// Also frees replaced map nodes that no version needs. To keep up with the writes, the call may examine more nodes
+    /// than this batch has replaced. It still examines only a limited number. A finished snapshot may release very many
+    /// nodes, and freeing them all at once would cause a long pause.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
@@ -263,8 +265,8 @@ impl Tree {
 
     /// Applies a transaction and appends its watch events to `changes`, in Apache's order.
     ///
-    /// Accepts any transaction in any state. Idempotent, apart from errors for znodes that already exist or are gone.
-    /// The zxid advances even for an error.
+    /// Accepts any transaction in any state. Applying a transaction a second time changes nothing, but may return an
+    /// error because the znode already exists or is gone. The tree's zxid advances even if the result is an error.
     pub fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>, changes: &mut Vec<Change>) -> Applied {
         let mut applied = Applied { err: ErrorCode::OK, stat: None, subs: Vec::new() };
         if let Txn::Multi(subs) = txn {
@@ -523,7 +525,7 @@ impl Tree {
     }
 
     /// Removes a znode that has no children and has already been removed from its parent's child map. `subtree`
-    /// identifies the parent's descendant count and size, from which the znode is subtracted.
+    /// identifies the parent's total (the number and size of its descendants). The znode is subtracted from that total.
     fn remove(&mut self, path: &SharedStr, subtree: SubtreeId) {
         let head = &mut self.head;
         let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
@@ -577,8 +579,9 @@ impl Tree {
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
     }
 
-    /// Adds a new child to the descendant counts and sizes of all its ancestors. `subtree` identifies those of its
-    /// parent.
+    /// Adds a new child to the totals (the number and size of descendants) of all its ancestors. `subtree` identifies
+    /// the parent's total. `is_first` means that this is the parent's first child, so the total is new and must be
+    /// linked to the grandparent's.
     fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, child: Usage) {
         if is_first {
             self.subtrees.link(&self.head, subtree, parent_path);

@@ -43,7 +43,7 @@ impl Marks {
     const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
-        // `AclId::OPEN` is all ones, so masking it below sets all ACL bits, which is the value reserved for it.
+        // Masking `AclId::OPEN` (`u32::MAX`) below sets all 29 ACL bits, which is the value reserved for the open ACL.
         let digested = if is_digested { Self::IS_DIGESTED } else { 0 };
         Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | digested)
     }
@@ -177,7 +177,7 @@ impl Znode {
         }
     }
 
-    /// Prefetches these children for removal.
+    /// Prefetches the entries for these names in the child map, so that removing the children afterwards is faster.
     pub(super) fn look_ahead(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
         self.children.look_ahead(&names.map(|name| ChildName::hash(name, seed)));
     }
@@ -360,7 +360,8 @@ impl Entry for Znode {
     }
 }
 
-/// A parent's entry for a child. It holds the child's path, and its key is the last component.
+/// An entry in a parent's child map. It stores the child's whole path. Its key is the child's name, which is the last
+/// component of that path.
 #[derive(Clone, Debug)]
 pub(super) struct ChildName(pub(super) SharedStr);
 

@@ -37,7 +37,7 @@ impl<E: Entry> Map<E> {
                 }
             }
         }
-        // Load all buckets first, by reading their lengths. Otherwise each search below would stall on its own miss.
+        // Read the length of every bucket first, so that the cache misses overlap instead of stalling each search.
         let mut seen = 0;
         for (slot, _) in &*slots {
             if let Child::Bucket(bucket) = slot.child() {

@@ -30,10 +30,11 @@ use super::pool::{HUGE_PAGE_LEN, chunk, system};
 
 /// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
-/// The longest block that this allocator serves. Longer blocks come from the system allocator, which merges adjacent
-/// free blocks. This allocator does not merge them. So when a znode's data grows, the old block stays unused until
-/// another block of exactly that size is needed. Without the limit, a million znodes whose data grows word by word to
-/// 512 bytes would leave 16 GB of unused blocks. With the limit, each znode leaves only 280 unused bytes.
+/// The longest block that this allocator serves. Longer blocks come from the system allocator. The limit exists because
+/// this allocator, unlike the system's, never merges adjacent free blocks. When a znode's data grows, its old block
+/// stays unused until another block of exactly that size is needed. For example, suppose that the data of a million
+/// znodes grows word by word to 512 bytes. Without the limit, this would leave 16 GB of unused blocks. With the limit,
+/// it leaves 280 MB.
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
 /// The number of size classes. Test builds have one extra class, which normal allocations never use.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
@@ -79,7 +80,7 @@ struct Own {
 struct List {
     first: *mut Free,
     len: u32,
-    /// Batches taken from the global list, used when this list is empty.
+    /// Batches that this thread has taken from the global list. When `first` is null, the next batch refills the list.
     batches: *mut Free,
 }
 
@@ -103,7 +104,7 @@ pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
     let Some(class) = class_of(layout) else { return system(layout) };
     // SAFETY: `allocate` is not reentrant, so the thread-local state is borrowed only once.
     let own = OWN.try_with(|own| unsafe { (*own.get()).allocate(class) });
-    // An exiting thread has lost its state, so use the system allocator. Once freed, the block joins a free list.
+    // While a thread exits, `OWN` may be gone, so use the system allocator. `free` will put the block on a free list.
     own.unwrap_or_else(|_| system(Layout::from_size_align(class * STEP, STEP).expect("a short block")))
 }
 

@@ -30,8 +30,8 @@ unsafe impl<E: Entry> Send for Leaves<E> {}
 unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
-    /// Creates an empty collection. The heap that later receives the finished maps must have this seed, and must not
-    /// have created (cut) any version by then.
+    /// Creates an empty collection. The finished maps are later moved to a heap. That heap must have the seed
+    /// `heap_seed`, and no version may have been cut from it before the move.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
@@ -98,9 +98,9 @@ impl<E: Entry> Leaves<E> {
         Ok(Map { root, len: leaves.len(), entries: PhantomData })
     }
 
-    /// Builds a map of the entries in these index ranges. Entries are indexed in the order in which they were added.
-    /// The keys of the selected entries must be distinct. The map is usable only after [`Leaves::finish`] has moved its
-    /// nodes.
+    /// Builds a map of the entries in the index ranges `places`. Entries are indexed in the order in which they were
+    /// added. The keys of the selected entries must be distinct. The map is usable only after [`Leaves::finish`] has
+    /// moved its nodes to the heap that will edit it.
     ///
     /// # Panics
     /// If one of the entries already belongs to a map.
@@ -117,7 +117,8 @@ impl<E: Entry> Leaves<E> {
         Map { root: self.heap.build(&scratch.0, 0), len: scratch.0.len(), entries: PhantomData }
     }
 
-    /// Moves the nodes of all taken maps to the heap that will edit them, and drops the remaining entries.
+    /// Moves the nodes of all maps that `take_map` has built to `heap`, which will be used to edit these maps. Drops
+    /// the entries that are in none of the maps.
     ///
     /// # Panics
     /// If `heap` has a different seed or has cut a version.

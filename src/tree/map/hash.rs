@@ -59,7 +59,8 @@ impl<'a> PrefixHasher<'a> {
     }
 }
 
-/// Completes the hash of `length` bytes. `rest` holds the final 16 or fewer.
+/// Completes the hash of an input of `length` bytes. `rest` is the end of the input that has not been hashed yet, at
+/// most 16 bytes.
 #[inline(always)]
 fn finish(mut state: u64, mask: u64, rest: &[u8], length: usize) -> u64 {
     let n = rest.len();

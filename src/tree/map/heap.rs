@@ -5,9 +5,10 @@
 //! replaces or removes it. The node is visible in exactly the versions `c <= v < r`. A retired node waits in the *bag*
 //! (garbage list) of the newest live version before `r`.
 //!
-//! When a version loses its last pin, its bag is emptied. A node moves to the bag of the next older live version if it
-//! is also visible there, that is, if that version's number is at least `c`. All other nodes are freed. ZFS frees the
-//! blocks of deleted snapshots the same way, and calls the bags "dead lists".
+//! When a version loses its last pin, its bag is emptied. Each node in the bag is checked against the next older live
+//! version. If that version's number is at least the node's creation version `c`, the node is still visible there and
+//! moves to that version's bag. Otherwise the node is freed. ZFS frees the blocks of deleted snapshots the same way,
+//! and calls the bags "dead lists".
 //!
 //! ```text
 //!   versions      3 ............... 7 .... 8 .... 9     10 = current, being written
@@ -75,10 +76,10 @@ impl fmt::Debug for Pin {
 
 struct Pinned {
     version: u64,
-    /// The first part that may still be read.
+    /// The first part of the map that the reader may still read. It has released all earlier parts with `Pin::give_up`.
     given_up: AtomicU8,
-    /// The graveyard that this pin shares with the heap. If the heap is dropped first, this reference keeps the
-    /// version's nodes alive.
+    /// Shared with the heap. When the heap is dropped, it moves the nodes of pinned versions here, so they stay alive
+    /// as long as this pin does.
     graveyard: Arc<Graveyard>,
 }
 
@@ -94,8 +95,8 @@ impl Drop for Graveyard {
             return;
         };
         for node in left {
-            // SAFETY: the heap and every pin hold this graveyard, so all of them are gone. The node is in no version
-            // and in no other bag. `pool` is the pool that allocated it.
+            // SAFETY: the heap and all pins are gone, because each of them holds a reference to this graveyard. The
+            // node is in no version and in no other bag. `pool` is the pool that allocated it.
             unsafe { node.free(&mut pool) };
         }
     }
@@ -111,7 +112,7 @@ struct Version {
     /// Retired nodes that were moved out of `bag` and grouped by the part of the map that they belong to. Used only
     /// once the reader has released a part (see the `part` module).
     parts: Vec<Vec<Node>>,
-    /// The first part that may have nodes in `parts`.
+    /// The index in `parts` at which `take_before` resumes its search. All lists before this index are empty.
     first_part: usize,
     /// Whether the heap was rewound to a version older than this one. If so, this version can still be read but cannot
     /// be a rewind target.
@@ -119,10 +120,10 @@ struct Version {
 }
 
 impl Version {
-    /// Takes one retired node that this version no longer needs, if there is one. A version without readers needs none
-    /// of its nodes. A version with readers needs all nodes except those in the parts of the map that were released.
-    /// During the search, each node that is still needed moves from the bag to `parts`. Every such move uses one unit
-    /// of `budget`.
+    /// Takes one retired node that this version no longer needs, if there is one. Without readers, the version needs
+    /// none of its nodes. With readers, it still needs the nodes in those parts of the map that have not been released.
+    /// When the search finds such a node in the bag, it moves the node to `parts` and decrements `budget`. The search
+    /// of the bag stops when `budget` reaches zero.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -257,8 +258,8 @@ impl Heap {
                     Some(older) if node.version() <= self.versions[older].number => {
                         self.versions[older].bag.push(node);
                     }
-                    // SAFETY: no reader can reach the node. By the bag invariant, no newer live version has it. This
-                    // version no longer reads it. All older live versions predate it. No other bag holds it.
+                    // SAFETY: no reader can reach the node. Newer live versions lack it, by the bag invariant. This
+                    // version has released it. Older live versions predate it. No other bag holds it.
                     _ => unsafe { self.free_retired(node) },
                 }
             }
@@ -296,8 +297,8 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // The nodes in this bag were retired after version `to`, or they would be in an older bag. So a node that
-            // was created at or before `to` is part of `to`. The rewind puts it back in use, so it leaves the bag.
+            // All nodes in this bag were retired after version `to`, or they would be in an older bag. Those with a
+            // creation version up to `to` thus belong to `to`. The rewind revives them, so remove them from the bag.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {

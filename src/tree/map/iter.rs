@@ -82,7 +82,8 @@ impl<'a, E: Entry> Iter<'a, E> {
         Cursor { next, depth: self.depth }
     }
 
-    /// The parts that this walk will not read again, even if resumed from its cursor.
+    /// The parts of the map that this walk has finished. It will not read them again, even if it is resumed from its
+    /// cursor.
     pub fn passed(&self) -> Passed {
         Passed(self.part())
     }
@@ -90,7 +91,7 @@ impl<'a, E: Entry> Iter<'a, E> {
     /// The part that contains the current position.
     fn part(&self) -> Part {
         let [root, first, second] = [0, 1, 2].map(|depth| self.frames[..self.depth].get(depth));
-        // The index of the child that a frame is visiting, if it is a branch. (A bucket's leaves have no order.)
+        // The index of the child that a frame is visiting. `None` unless that child is a branch.
         let branch = |frame: &Frame<'_>| {
             let at = frame.next.checked_sub(1)?;
             matches!(frame.slots[at].child(), Child::Branch(_)).then_some(at)

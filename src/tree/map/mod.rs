@@ -26,7 +26,7 @@
 //!
 //! **Rules that the tree must follow** (the compiler does not check them):
 //! - Use a version's handle (`Map::share`) only while holding a [`Pin`] of that version.
-//! - After sharing a root for a version, call [`Heap::cut`] before the next edit.
+//! - After taking a handle for a new version with `Map::share`, call [`Heap::cut`] before the next edit.
 //! - Always edit a map with the same heap.
 //! - Never read the parts of a version that were released with [`Pin::give_up`].
 //! - Within a version a map has one owner: if an entry is cloned with its nested maps, only one copy may remain.
@@ -120,14 +120,15 @@ impl<E> std::fmt::Debug for Map<E> {
     }
 }
 
-/// A leaf's bucket and its index there. `None` if a branch or the root points directly to the leaf.
+/// The bucket that holds a leaf, and the leaf's index in that bucket. `None` if a branch or the root points directly to
+/// the leaf.
 type InBucket = Option<(Bucket, usize)>;
 
 /// Where a key is, or would be.
 enum KeyPosition<E> {
-    /// The leaf is writer-owned, and so are all nodes on the path to it.
+    /// The key is in this leaf. The leaf is writer-owned, and so are all nodes on the path to it.
     Own(NonNull<Leaf<E>>, InBucket),
-    /// The leaf may be visible in older versions.
+    /// The key is in this leaf. The leaf may be visible in older versions, so it must not be modified.
     Shared(NonNull<Leaf<E>>, InBucket),
     Empty,
     /// Another key's leaf occupies the slot.
@@ -395,7 +396,8 @@ impl<E: Entry> Map<E> {
         self.root = new;
     }
 
-    /// Like [`Map::put`], but for a removal: also joins branches that have become small into buckets.
+    /// Like [`Map::put`], but for a removal. If a branch on the trail is left with only a few leaves, it is replaced
+    /// with a single bucket that holds them.
     fn put_less(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: as in `put`; a joined branch is retired, and its leaves move to the bucket that replaces it.
@@ -507,7 +509,8 @@ impl Heap {
         }
     }
 
-    /// Builds a subtree from leaves that are sorted by rank and share their first `depth` digits.
+    /// Builds the subtree at level `depth` of the trie. `leaves` must be sorted by rank (trie order). Their hashes must
+    /// agree in the first `depth` 4-bit digits, which select the path from the root to this subtree.
     fn build(&mut self, leaves: &[(u64, Slot)], depth: usize) -> Slot {
         match leaves {
             [] => return Slot::EMPTY,
@@ -583,7 +586,7 @@ impl Nested<'_> {
     /// Visits one nested map.
     pub fn map<E: Entry>(&mut self, map: &Map<E>) {
         match &mut self.0 {
-            // SAFETY: the map's owner is being retired, so no root of the current version will reach these nodes.
+            // SAFETY: the entry holding this map is being retired, so the current version will not reach these nodes.
             Visit::Retire(heap, newer_than) => unsafe { retire_newer::<E>(heap, map.root, *newer_than) },
             Visit::Count(entries) => **entries += map.len(),
         }
@@ -639,7 +642,8 @@ unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
     }
 }
 
-/// Retires a leaf in `part`, and the nodes of its nested maps that are newer than `newer_than`.
+/// Retires a leaf that belongs to the map part `part`. Also retires the nodes of its nested maps that were created
+/// after version `newer_than`.
 ///
 /// # Safety
 /// As for [`retire_newer`].
@@ -651,7 +655,7 @@ unsafe fn retire_leaf<E: Entry>(heap: &mut Heap, leaf: NonNull<Leaf<E>>, newer_t
     }
 }
 
-/// The part of a leaf with this hash.
+/// The part of the map (see the `part` module) to which a leaf with this hash belongs.
 #[inline(always)]
 fn part_of<E: Entry>(hash: u64) -> Part {
     if E::HAS_PARTS { Part::of_hash(hash) } else { Part::LAST }
@@ -698,7 +702,7 @@ impl Trail {
         Some(self.steps[self.depth])
     }
 
-    /// The part of the branch or bucket that the trail leads to.
+    /// The part of the map (see the `part` module) that contains the branch or bucket at the end of the trail.
     #[inline(always)]
     fn part<E: Entry>(&self) -> Part {
         let digit = |depth: usize| self.steps[depth].1;

@@ -76,7 +76,8 @@ pub(super) fn digit_of_rank(rank: u64, depth: usize) -> usize {
     (rank >> (u64::BITS - FANOUT_BITS - depth as u32 * FANOUT_BITS)) as usize % FANOUT
 }
 
-/// The bits of a hash that no level uses.
+/// The 16 bits of a hash that no branch level uses. A leaf's slot stores them, so that a lookup can skip most leaves of
+/// other keys without reading them.
 #[inline(always)]
 pub(super) fn tag(hash: u64) -> u16 {
     (hash >> TAG_SHIFT) as u16
@@ -138,9 +139,9 @@ impl Slot {
         (self.0.addr() >> TAG_SHIFT) as u16
     }
 
-    /// The number of leaves below this slot, determined without reading the node. A removal uses it to decide whether
-    /// to join a branch into a bucket. If the slot points to a branch, the number is unknown, and the result is large
-    /// enough to prevent the join.
+    /// The number of leaves below this slot, determined without reading the node. A removal sums the weights of a
+    /// branch's children to decide whether to replace the branch with a bucket. If this slot itself points to a branch,
+    /// the number is unknown. The result is then so large that the parent branch is not replaced.
     pub(super) fn weight(self) -> usize {
         match self.0.addr() & KIND_MASK {
             0 => 0,
@@ -191,8 +192,8 @@ pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
     /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
-    /// reuse. The pool may also split a freed bucket into leaves, which take 104 bytes for a znode and 16 bytes for a
-    /// child name. The bucket sizes are chosen so that such a split leaves no remainder.
+    /// reuse. The pool may also reuse the memory of a freed bucket for leaves. A leaf takes 104 bytes for a znode and
+    /// 16 bytes for a child name, and each bucket size can be divided into such leaves without a remainder.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // Only hash collisions need larger buckets.
@@ -344,9 +345,9 @@ impl Kind {
 /// Invariant: `address` points to a live node of the given `kind`.
 #[derive(Clone, Copy)]
 pub(super) struct Node {
-    /// The node's address, with its part of the map (see the `part` module) encoded in the upper bits. These bits hold
-    /// the distance from the last part. A plain address therefore means the last part, which is the default.
-    /// [`Slot::new`] has checked that the address itself does not use these bits.
+    /// The node's address. The upper bits also record which part of the map the node belongs to (see the `part`
+    /// module). They hold `Part::LAST` minus the part's number, so an unmodified address means the last part, which is
+    /// the default. [`Slot::new`] has checked that the address itself does not use these bits.
     address: NonNull<u8>,
     kind: &'static Kind,
 }

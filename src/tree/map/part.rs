@@ -41,7 +41,7 @@ impl Part {
     /// belong to this one.
     pub(super) const LAST: Self = Self(u8::MAX);
 
-    /// The part of a leaf.
+    /// The part to which a leaf with this hash belongs.
     #[inline(always)]
     pub(super) fn of_hash(hash: u64) -> Self {
         // The first digit is in the low four bits of the hash. Swap the two digits, so that parts sort in walk order.
@@ -55,7 +55,8 @@ impl Part {
         Self::at(first, FANOUT - 1)
     }
 
-    /// The part of a branch or bucket two or more levels below the root.
+    /// The part of a branch or bucket two or more levels below the root. `first` and `second` are the child indexes at
+    /// the first two levels of the path to that node.
     #[inline(always)]
     pub(super) fn at(first: usize, second: usize) -> Self {
         Self((first * FANOUT + second) as u8)

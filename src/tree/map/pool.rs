@@ -5,11 +5,11 @@
 //! that takes a third of a write's time. Here the most recently freed node of a size is reused first, while it is still
 //! cached. Nodes have no allocator header and are packed in chunks.
 //!
-//! If a free list is empty, a larger free block is split before fresh memory is used. The reason is that the buckets of
-//! a growing map fill up evenly. They all move to the next size at about the same time, which leaves many free blocks
-//! of the previous size. Without splitting, a tree that grew to a million znodes would waste a tenth of its node memory
-//! on these blocks. The pieces of a split block are never merged again. Fragmentation is still bounded, because blocks
-//! are split only when more nodes of a size are needed than ever before.
+//! If the free list of the requested size is empty, the pool splits a larger free block before it uses fresh memory. A
+//! growing map leaves many such blocks. Its buckets fill up evenly, so they all outgrow their size at about the same
+//! time, and their old blocks are freed together. Without splitting, a tree that grew to a million znodes would waste a
+//! tenth of its node memory on these blocks. The pieces of a split block are never merged again. Fragmentation is still
+//! bounded, because blocks are split only when more nodes of a size are needed than ever before.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
@@ -26,7 +26,8 @@ const POOLED_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { (u64::BITS as u
 /// Sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
 const CLASSES: usize = POOLED_MAX / STEP + 1;
-/// Chunks grow with the pool within these limits, so a small tree uses little memory and a large one has few chunks.
+/// The minimum size of a chunk. The more memory the pool has, the larger its next chunk is, up to `CHUNK_LEN_MAX`. A
+/// small tree therefore uses little memory, and a large one has few chunks.
 const CHUNK_LEN_MIN: usize = 16 << 10;
 const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
 /// The huge page size on x86-64, and on AArch64 with 4 KiB base pages.
@@ -45,7 +46,7 @@ struct Free {
 }
 
 pub(super) struct Pool {
-    /// The free lists, indexed by block length in steps.
+    /// The free lists, indexed by block length in steps (words of `STEP` bytes).
     free: [*mut Free; CLASSES],
     /// A bit for each list that is not empty.
     non_empty: u64,
@@ -95,7 +96,7 @@ impl Pool {
             let from = class + larger.trailing_zeros() as usize;
             let block = self.pop(from);
             if from > class {
-                // SAFETY: the block has `from` steps. The first `class` are returned, and the rest are unused.
+                // SAFETY: the block is `from` words long. The caller gets the first `class` words. The rest is unused.
                 unsafe { self.push(block.add(class * STEP), from - class) };
             }
             return block;

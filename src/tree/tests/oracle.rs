@@ -117,7 +117,7 @@ fn each_znode_is_as_apaches_clients_saw_it() {
     let count = |name: &str| counts[name].parse::<usize>().expect("a number");
     assert_eq!(count("zk_znode_count"), view.node_count());
     assert_eq!(count("zk_ephemerals_count"), view.ephemeral_count());
-    // When the text in a quota's stats znode grows, Apache omits the growth from its data size until it restarts.
+    // Apache's reported data size omits the growth of the text in a quota's stats znode, until the server restarts.
     let usage = view.znode("/zookeeper/quota/a/zookeeper_stats").and_then(Znode::data).expect("a quota's usage");
     let grown = usage.len() - b"count=1,bytes=1".len();
     assert_eq!((count("zk_approximate_data_size") + grown) as u64, view.approximate_data_size());

@@ -1,5 +1,6 @@
-//! Tests walks that release the nodes they have passed, while the writer edits, creates versions, rewinds and frees
-//! nodes. Test builds overwrite freed memory, so a use after free shows as a wrong checksum.
+//! Tests walks that release the parts of the map that they have already visited. Meanwhile the writer edits, creates
+//! versions, rewinds and frees nodes. Test builds overwrite freed memory, so a use after free shows as a wrong
+//! checksum.
 
 use super::*;
 
