@@ -67,12 +67,12 @@ pub struct Epoch(pub u32);
 
 impl Epoch {
     /// The largest epoch increase accepted from an unauthenticated peer. The epoch grows by one each time a quorum
-    /// elects a leader, so a real jump of this size would require 65,536 elections. A larger jump means a disk from
-    /// another ensemble, or an attack. Accepting such jumps could use up the epochs, because they never decrease and
-    /// there are only 2^31 of them.
+    /// elects a leader, so a real jump of this size would require 65,536 elections. A larger jump means that the peer
+    /// has data from another ensemble, or is an attacker. Accepting such jumps could use up the epochs, because they
+    /// never decrease and there are only 2^31 of them.
     pub const LEAP_MAX: u32 = 1 << 16;
 
-    /// Whether a peer may raise `known` to this epoch; see [`Self::LEAP_MAX`].
+    /// Whether this epoch exceeds `known` by at most [`Self::LEAP_MAX`], so that it may be accepted from a peer.
     pub const fn is_in_reach_of(self, known: Self) -> bool {
         self.0.saturating_sub(known.0) <= Self::LEAP_MAX
     }
@@ -82,10 +82,13 @@ impl Epoch {
 /// yet, the leader chooses one, and the members save it with their data. Apache ZooKeeper has no such id. 0 means
 /// unknown.
 ///
-/// There are three kinds of id. A leader with an empty tree starts a new history, whose id holds the byte `0xe5`, the
-/// time in units of 16 ms (38 bits) and 18 random bits. A history that begins with the admin command `restore` has an
-/// id with the byte `0xe6`, 48 bits of the file's hash, and a count of the file's restores. All other ids are random.
-/// Only the first kind shows when the history began.
+/// There are three kinds of id. Only the first kind shows when the history began.
+///
+/// - A history that begins with an empty tree has an id made of the byte `0xe5`, the time in units of 16 ms (38 bits)
+///   and 18 random bits.
+/// - A history that begins with the admin command `restore` has an id made of the byte `0xe6`, 48 bits of the snapshot
+///   file's hash, and a counter for repeated restores of that file.
+/// - Any other history has a random id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -110,13 +113,15 @@ impl HistoryId {
         Self(random >> 1 | 1)
     }
 
-    /// The new history id of a member that has this id and is restored from the snapshot file with `hash`. All members
-    /// compute the same id without communicating.
+    /// Returns a member's history id after the admin command `restore`. `self` is the id before the restore, and `hash`
+    /// is the hash of the snapshot file. All members compute the same id without communicating.
     ///
-    /// The same file may be restored twice. If this history began with that file and the tree `has_changed` since, the
-    /// id must change. Otherwise the member would get those changes back from its leader. If the tree has not changed,
-    /// the id stays the same. The reason is that this member may be the last one that the operator restores. It may
-    /// already have received the new id from the restored members, and must keep that id.
+    /// The same file may be restored twice, so the current history may already have begun with that file. If the tree
+    /// `has_changed` since then, the id must change. Otherwise the member would get those changes back from its leader.
+    ///
+    /// If the tree has not changed, the id stays the same. This matters when the operator restores the members one by
+    /// one. The last member may already have received the new id from the others, and its own restore must not change
+    /// that id again.
     #[must_use]
     pub const fn after_restore(self, hash: u64, has_changed: bool) -> Self {
         let first = Self::RESTORED_TAG << 56 | hash >> 16 << 8;
@@ -138,13 +143,13 @@ impl HistoryId {
         self.beginning().is_some() && !self.is_younger_than(Self::beginning_at(unix_ms, 0))
     }
 
-    /// Whether this history began with an empty tree, later than `other`. A history with an unknown start time counts
-    /// as older.
+    /// Whether this history began with an empty tree, and began later than `other`. If the id of `other` does not show
+    /// a start time, `other` counts as the older history.
     pub fn is_younger_than(self, other: Self) -> bool {
         self.beginning() > other.beginning()
     }
 
-    /// Whether both are known and not the same.
+    /// Whether the two ids identify different histories. False if either id is unknown.
     pub const fn contradicts(self, other: Self) -> bool {
         self.0 != 0 && other.0 != 0 && self.0 != other.0
     }

@@ -37,7 +37,7 @@ pub struct Needs {
     pub digests: bool,
 }
 
-/// The status that the server must collect for a command.
+/// The parts of the status that the server must collect before it can answer the command.
 pub fn needs(word: Word) -> Needs {
     let nothing = Needs::default();
     match word {
@@ -379,8 +379,8 @@ fn mntr(out: &mut String, status: &Status) {
     }
 }
 
-/// Prints the `mntr` lines of an ensemble member that `/metrics` does not have. The other lines come from `catalog`,
-/// which both outputs share.
+/// Prints the ensemble metrics that appear in `mntr` but not in `/metrics`. The metrics that appear in both outputs
+/// come from `catalog`.
 fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemble: &EnsembleStatus) {
     if let Some(doing) = mode.peer_state() {
         tell("peer_state", &doing);

@@ -19,7 +19,8 @@ pub(super) struct Metric<'a> {
     /// The metric's name, without the prefix `zk_` that `mntr` adds.
     pub(super) name: &'static str,
     pub(super) kind: Kind,
-    /// One value without a key, or one value for each namespace or learner.
+    /// The metric's values with their keys. A plain metric has one value, whose key is `None`. Other metrics have one
+    /// value for each namespace or learner, and the key names that namespace or learner.
     pub(super) values: Vec<(Option<String>, Value<'a>)>,
 }
 

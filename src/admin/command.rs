@@ -1,4 +1,5 @@
-//! The commands of Apache's AdminServer (`Commands`): their names, and the envelope of their responses.
+//! The commands of Apache's AdminServer (`Commands`): their names, and the fields `command` and `error` that their JSON
+//! responses share.
 
 use super::four_letter::Word;
 use super::json::{Fields, Json, fields};
@@ -33,7 +34,8 @@ macro_rules! commands {
                 }
             }
 
-            /// The four-letter command that collects the same status and has the same side effect.
+            /// The four-letter command that is used to collect the status for this admin command. Its side effect
+            /// applies too: for example, `stat_reset` uses `srst`, which resets the statistics.
             pub const fn word(self) -> Word {
                 match self {
                     $(Self::$command => Word::$word,)*
@@ -76,8 +78,8 @@ commands! {
 
 impl Command {
     /// Whether the command fails with [`NOT_SERVING`] on a member without a leader. Unlike in Apache, `restore` works
-    /// without a leader. When an ensemble is restored member by member, the last members have no leader while they wait
-    /// for their turn.
+    /// without a leader. This is needed to restore an ensemble member by member, because the members that are restored
+    /// last have no leader by then.
     pub const fn needs_serving(self) -> bool {
         !matches!(
             self,
@@ -109,7 +111,7 @@ impl Command {
         Json::Object(own).to_string()
     }
 
-    /// The body of a response with the command's own error.
+    /// The body of the response to a command that ran but failed, for example because of an invalid parameter.
     pub fn failure(self, error: &str) -> String {
         Json::Object(fields!["error" => error, "command" => self.name()]).to_string()
     }
@@ -120,7 +122,8 @@ pub fn refusal(name: &str, error: &str) -> String {
     Json::Object(fields!["command" => name, "error" => error]).to_string()
 }
 
-/// The HTML list of all commands. `path` must not need escaping.
+/// The HTML list of all commands, with links of the form `path/name`. `path` is not escaped, so it must not contain
+/// characters that are special in HTML.
 pub fn index(path: &str) -> String {
     let link = |command: &Command| format!("<a href=\"{path}/{0}\">{0}</a>\n<br/>\n", command.name());
     Command::ALL.iter().map(link).collect()

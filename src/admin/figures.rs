@@ -60,7 +60,7 @@ names! {
         ClosedNotServing = "cnxn_closed_without_zk_server_running",
         /// Znode changes in the batches of transactions that this server created.
         ChangesQueued = "outstanding_changes_queued",
-        /// The changes counted by `ChangesQueued` that no longer wait for their commit.
+        /// The znode changes that no longer wait for their commit, out of those that `ChangesQueued` counts.
         ChangesRemoved = "outstanding_changes_removed",
         /// Learners that the leader synchronized by sending the missing records.
         DiffSyncs = "diff_count",
@@ -74,11 +74,11 @@ names! {
         ProposalsReceived = "learner_proposal_received_count",
         /// Transactions whose commit a learner received.
         CommitsReceived = "learner_commit_received_count",
-        /// Clients that authenticated with this ensemble's name (`EnsembleAuthenticationProvider`).
+        /// `addauth ensemble` requests that gave this ensemble's name (`EnsembleAuthenticationProvider`).
         EnsembleNamed = "ensemble_auth_success",
-        /// Clients that authenticated with the name of a different ensemble.
+        /// `addauth ensemble` requests that gave the name of a different ensemble.
         OtherEnsembleNamed = "ensemble_auth_fail",
-        /// Clients whose ensemble name was not checked.
+        /// `addauth ensemble` requests whose name was not checked, because it was empty or the server accepts any name.
         EnsembleNotCompared = "ensemble_auth_skip",
         /// Plain connections to an admin port that also accepts TLS.
         InsecureAdmin = "insecure_admin_count",
@@ -134,8 +134,8 @@ names! {
         InflightDiffs = "inflight_diff_count",
         /// Like `InflightDiffs`, for SNAP.
         InflightSnaps = "inflight_snap_count",
-        /// The number of transactions in each batch that this server created. They all waited in the queue until the
-        /// batch started.
+        /// The number of transactions in each batch that this server created. It serves as the queue size, because all
+        /// these transactions waited in the queue until the batch started.
         PrepQueueSize = "prep_processor_queue_size",
         /// The number of requests that a learner took from its shards in one iteration of its event loop.
         LearnerQueueSize = "learner_request_processor_queue_size",
@@ -205,8 +205,8 @@ names! {
         SyncQueue = "sync_processor_queue_time_ms",
         /// From passing a transaction to the log until the replica knows that it is durable.
         SyncQueueAndFlush = "sync_processor_queue_and_flush_time_ms",
-        /// The time to prepare a session close. It is approximated by the time that the replica spends handling events
-        /// in the loop iteration that closes the session.
+        /// The time to prepare the closing of a session. This is an approximation: the server records how long the
+        /// replica spent handling all events of the loop iteration in which the session was closed.
         CloseSessionPrep = "close_session_prep_time",
         /// A read's wait for earlier writes of its session.
         ReadCommitProc = "read_commitproc_time_ms",

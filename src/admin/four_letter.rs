@@ -1,4 +1,5 @@
-//! Four-letter commands: four bytes sent in place of the length of a connect request.
+//! Four-letter commands, such as `ruok`. A client sends one as the first four bytes of a connection, where the server
+//! otherwise expects the length of a connect request.
 //!
 //! Sources: `FourLetterCommands` (names, codes, whitelist), `NIOServerCnxn.checkFourLetterWord`.
 

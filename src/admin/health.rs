@@ -13,7 +13,8 @@ pub enum State {
     Electing,
     /// A leader was elected, and the members synchronize their data.
     Synchronizing,
-    /// The server refuses to follow the leader, because the leader lacks data that this server would then lose.
+    /// The server refuses to follow the leader, because it has data that the leader lacks. Following the leader would
+    /// discard that data.
     LeaderRefused,
     /// The server has no leader, and serves only read-only clients.
     ReadOnly,

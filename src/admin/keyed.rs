@@ -1,5 +1,5 @@
-//! Metrics per namespace and per learner. As in Apache, `mntr` puts the namespace or the learner's id before the
-//! metric's name: `KEY_NAME`.
+//! Metrics per namespace and per learner. A namespace is the first component of a path, such as `app` in `/app/x`. As
+//! in Apache, `mntr` puts the namespace or the learner's id before the metric's name: `KEY_NAME`.
 
 use std::collections::BTreeMap;
 

@@ -184,7 +184,7 @@ pub fn server_stats(status: &Status, uptime_ms: u64) -> Fields {
         "min_latency" => server.latency.min() / 1000,
         "num_alive_client_connections" => server.connections,
         "auth_failed_count" => monitor.auth_failed,
-        // Apache counts the next two values only with Netty. With its default NIO transport, it also reports zero.
+        // Apache counts the next two values only with Netty, and reports zero with its default NIO transport.
         "non_mtlsremote_conn_count" => 0,
         "non_mtlslocal_conn_count" => 0,
         "uptime" => uptime_ms,

@@ -198,9 +198,9 @@ pub struct ObserverStatus {
     pub peer: SocketAddr,
     /// When the connection was accepted.
     pub established: WallTime,
-    /// Groups of packets that wait to be sent.
+    /// The number of entries in the leader's send queue for this observer. Each entry is a group of packets.
     pub queued: u64,
-    /// Bytes of those packets.
+    /// The total size of the packets in the send queue, in bytes.
     pub queued_bytes: u64,
     /// The traffic since the connection was accepted.
     pub counts: PacketCounts,
@@ -313,7 +313,7 @@ pub struct ConnectionSession {
 /// The session data for `dump`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionStatus {
-    /// Sessions by expiry bucket: the time at which they expire if they stay idle.
+    /// The sessions, grouped by the time at which they will expire if they stay idle.
     pub expiring: BTreeMap<WallTime, BTreeSet<SessionId>>,
     /// Ephemeral znodes by session.
     pub ephemerals: BTreeMap<SessionId, BTreeSet<String>>,

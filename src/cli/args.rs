@@ -123,7 +123,8 @@ Exit codes:
 #[derive(Args, Clone, Debug)]
 #[command(after_help = STATUS_AFTER_HELP)]
 pub(super) struct StatusArgs {
-    /// Client ports or admin ports; the default port is 2181. Default: 127.0.0.1:8080, or else 127.0.0.1:2181.
+    /// The client ports or admin ports to query. A host without a port means port 2181. Without arguments, uses
+    /// 127.0.0.1:8080, or 127.0.0.1:2181 if the first gives no report.
     #[arg(value_name = "HOST:PORT,...")]
     pub(super) servers: Vec<String>,
 
@@ -233,8 +234,8 @@ fn parse_zxid(text: &str) -> Result<Zxid, String> {
     after_help = RUN_AFTER_HELP
 )]
 pub(super) struct RunArgs {
-    /// A zoo.cfg; or client port and data folder, optionally followed by tickTime (milliseconds) and maxClientCnxns.
-    /// Default: port 2181 on 127.0.0.1, data in ./data.
+    /// Either the path of a zoo.cfg, or a client port and a data folder. The folder may be followed by tickTime
+    /// (milliseconds) and maxClientCnxns. Default: port 2181 on 127.0.0.1, data in ./data.
     #[arg(value_name = "ZOO_CFG | PORT DATA_DIR ...", num_args = 0..=4)]
     pub(super) words: Vec<String>,
 
@@ -312,7 +313,7 @@ pub(super) struct ExportArgs {
     pub(super) config: ConfigArgs,
 }
 
-/// A configuration, as `run` takes it.
+/// The arguments that select the server's configuration for `import` and `export`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ConfigArgs {
     /// The server's zoo.cfg.

@@ -12,7 +12,7 @@ use crate::tls::Connector;
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "TLS")]
 pub(super) struct TlsArgs {
-    /// Connect with TLS. Each of the next three options implies it.
+    /// Connect with TLS. Implied by --cacert, --cert and --key.
     #[arg(long)]
     pub(super) tls: bool,
 
@@ -32,7 +32,8 @@ pub(super) struct TlsArgs {
     #[arg(long)]
     pub(super) no_hostname_check: bool,
 
-    /// A file for zkCli's -client-configuration: zookeeper.client.secure, zookeeper.ssl.trustStore.location and so on.
+    /// A properties file in the format of zkCli's -client-configuration, with keys such as zookeeper.client.secure and
+    /// zookeeper.ssl.trustStore.location.
     #[arg(long, value_name = "FILE")]
     pub(super) client_configuration: Option<PathBuf>,
 
@@ -47,7 +48,7 @@ impl TlsArgs {
     /// # Errors
     /// If a setting is invalid or one of its files cannot be used. The message describes the problem.
     pub(super) fn connector(&self) -> Result<Option<Connector>, String> {
-        // zkCli.sh passes these variables to Java.
+        // zkCli.sh passes these variables to Java, so they may hold TLS properties.
         let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].map(|name| std::env::var(name).unwrap_or_default()).join(" ");
         let settings = self.settings();
         let source =

@@ -10,7 +10,7 @@ use crate::rt::faulty::Fault;
 use crate::server::options::Options;
 
 /// The environment variable with which tests inject disk faults into a server process. Its value is `write:N`,
-/// `sync:N`, `full:N` or `panic:N`.
+/// `sync:N`, `full:N`, `panic:N` or `hang:N`. For example, `write:3` makes the third write and all later writes fail.
 const FAULT_VARIABLE: &str = "ZOO_FAULT";
 
 /// Warns about unknown and ignored keys.

@@ -76,7 +76,8 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// `path` may be a file, its folder, or a `dataDir` that holds the folder.
+    /// Resolves the path from the command line. It may name a log or snapshot file, a folder of such files, or a
+    /// `dataDir` that contains `zoo-1` or `version-2`.
     pub(super) fn new(path: &Path) -> Result<Self, String> {
         let failed = |error: io::Error| format!("{}: {error}", path.display());
         if fs::metadata(path).map_err(failed)?.is_file() {
@@ -128,9 +129,9 @@ fn has_data(folder: &Path) -> bool {
     names.any(|name| name.starts_with("log.") || name.starts_with("snapshot."))
 }
 
-/// Appends Apache's files (`others`) to the list of our files (`all`), and skips those that are already listed. The
-/// names usually differ: Apache writes the hexadecimal zxid without leading zeros, whereas our names always have 16
-/// digits.
+/// Appends Apache's files (`others`) to the list of our files (`all`), and skips those that are already listed. A file
+/// is in both lists only if its name fits both formats. That is rare: Apache writes the hexadecimal zxid without
+/// leading zeros, whereas our names always have 16 digits.
 fn add_others<T>(all: &mut Vec<T>, others: impl Iterator<Item = T>, name: impl Fn(&T) -> String) {
     let own: Vec<_> = all.iter().map(&name).collect();
     all.extend(others.filter(|other| !own.contains(&name(other))));

@@ -279,9 +279,9 @@ impl fmt::Display for Judged {
     }
 }
 
-/// Verifies a log in this server's format. First reads the whole log as recovery does. This checks the log's marker
-/// file, and that each segment continues the previous one. Then rebuilds the tree, and compares the tree's digest with
-/// the digest stored in each record.
+/// Verifies a log in this server's format, in two steps. The first step reads the whole log as recovery does. It checks
+/// the file `log.marker`, and checks that each segment continues the previous one. The second step rebuilds the tree,
+/// and compares the tree's digest with the digest stored in each record.
 fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
@@ -323,7 +323,7 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
     if apache::folder::snapshots(&mut snapshots).map_err(|error| error.to_string())?.is_empty() {
         return match gap {
             None => Ok(Judged { records, is_digest_checked: false, gap }),
-            // The gap need not be damage: a member also has one after it receives a snapshot from its leader.
+            // The gap may be harmless: a member's log also has a gap after a snapshot sync from the leader.
             Some((last, next)) => Err(format!(
                 "the transactions between {last} and {next} are missing. `zoo-server import --check ZOO_CFG` shows \
                  whether a snapshot in dataDir has them"
@@ -331,7 +331,7 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
         };
     }
     let mut how = apache::folder::Options::default();
-    // The configuration is unknown here, so enable TTL znodes: they must not be reported as damage.
+    // The server may have had TTL znodes enabled. Accept them, so that they are not reported as damage.
     how.tree.owners.extended_types = true;
     let found =
         apache::folder::read(&mut snapshots, &mut logs, &how, &mut |_| {}).map_err(|error| error.to_string())?;

@@ -6,9 +6,9 @@
 //! line per [`PERIOD`]. Further lines are suppressed, and their number is logged at the end of the period or at exit.
 //!
 //! Each call site counts its lines separately for each subject. The subject is the address that the line names, or the
-//! server id if the line names no address. A flood of lines about an unknown server therefore does not suppress lines
-//! about a member. The address takes precedence, because an unknown server can claim any id. Once a call site has
-//! [`SUBJECTS_MAX`] subjects, all further subjects share one count.
+//! server id if the line names no address. A flood of lines about one address therefore does not suppress lines about
+//! another address, such as that of an ensemble member. The address takes precedence over the id, because an attacker
+//! can claim any server id. Once a call site has [`SUBJECTS_MAX`] subjects, all further subjects share one count.
 //!
 //! Two kinds of lines are not limited: debug lines, and those of the [`UNLIMITED_TARGETS`].
 
@@ -27,7 +27,7 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// Burst size per call site and subject.
+/// The number of lines that one call site may log about one address or server id before the rate limit applies.
 const LINES_MAX: u32 = 20;
 
 /// Maximum number of subjects (addresses or server ids) for which one call site keeps separate line counts.
@@ -55,7 +55,7 @@ type Places = HashMap<Identifier, Place>;
 
 struct Place {
     level: Level,
-    /// Lines that count against [`LINES_MAX`], by subject.
+    /// For each address or server id: the number of logged lines that count against [`LINES_MAX`].
     logged: HashMap<Subject, u32>,
     /// Lines that were not logged in this period.
     dropped: u64,
@@ -180,7 +180,8 @@ enum Subject {
     /// The line has no address or server id.
     Any,
     Server(i64),
-    /// For IPv6 this is the /64 network, because one machine can use all addresses in it.
+    /// An IP address. An IPv6 address is reduced to its /64 network, because one machine can use all addresses of that
+    /// network.
     Address(IpAddr),
 }
 

@@ -7,7 +7,8 @@ use crate::admin::status::EnvironmentStatus;
 use crate::config::{Machine, parse_core_list};
 use crate::rt::interrupts;
 
-/// The cores that this process may use. If the kernel does not list them, they are numbered from 0.
+/// Finds the cores that this process may use. If the kernel does not list them, assumes cores 0 to N - 1, where N is
+/// the available parallelism.
 pub(super) fn machine() -> Machine {
     let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut cores = fs::read_to_string("/proc/self/status")

@@ -243,14 +243,15 @@ fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<
     })
 }
 
-/// Prints the banner and waits until the server stops. From now on, signals go to the supervisor in `signaled`.
+/// Prints the banner and waits until the server stops. Also creates the supervisor and stores it in `signaled`, so that
+/// the signal thread can use it to shut the server down.
 fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>) -> Result<ExitCode, Failure> {
     let Started { mut server, audit, http, banner, mut config, staging } = started;
     let supervisor = Arc::new(Supervisor::new(staging));
     supervisor.supervise(&server);
     signaled.get_or_init(|| supervisor.clone());
     if let Some(http) = &http {
-        // `attach` makes the server report that it is ready, so signals and `restore` must already work.
+        // Call `attach` last: the server then reports that it is ready, so signals and `restore` must already work.
         http.restore_through(supervisor.clone());
         http.attach(server.inspector());
     }

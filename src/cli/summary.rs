@@ -8,7 +8,7 @@ use crate::config::{self, Config};
 use crate::http::HttpServer;
 use crate::http::options::Transport;
 
-/// The address at which a local client reaches a listen address.
+/// Returns the address that a local client should connect to. A wildcard address such as 0.0.0.0 becomes 127.0.0.1.
 fn reachable(address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())

@@ -16,7 +16,8 @@ use crate::tree::Version;
 /// The zxid of the restored data, or a message for the operator.
 pub(super) type RestoreResult = Result<Zxid, String>;
 
-/// The link between the main thread, the signal thread and a restore.
+/// Shared state through which the signal thread and the admin command `restore` stop the server. The main thread then
+/// uses it to decide whether to exit or to start a new server.
 pub(super) struct Supervisor {
     staging: Staging,
     state: Mutex<State>,

@@ -38,9 +38,9 @@ const USED: &str = "zoo-1.used";
 const SET_ASIDE: &str = "set-aside";
 
 /// File in `dataDir` that preserves two values of an ensemble member while an import replaces `zoo-1`. The first is the
-/// member's accepted epoch. The second says whether its history is in doubt, which means that it may lack acknowledged
-/// writes. For example, the file may contain `7 false`. It is needed from the time the old `zoo-1` is renamed until the
-/// new `zoo-1` is complete.
+/// member's accepted epoch. The second says whether the member's history is in doubt, that is, whether it may lack
+/// acknowledged writes. For example, the file may contain `7 false`. The file is needed from the time the old `zoo-1`
+/// is renamed until the new `zoo-1` is complete.
 const PROMISED: &str = "zoo-1.promised";
 
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
@@ -91,7 +91,8 @@ fn forget_use(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Reads [`PROMISED`]. If the content is invalid, the history is treated as in doubt.
+/// Reads the accepted epoch and the in-doubt flag from the [`PROMISED`] file. If the content is invalid, the flag is
+/// true: the member must assume that it may lack acknowledged writes.
 fn promised(data_dir: &Path) -> io::Result<(Epoch, bool)> {
     let text = match fs::read_to_string(data_dir.join(PROMISED)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Epoch(0), false)),
@@ -103,7 +104,7 @@ fn promised(data_dir: &Path) -> io::Result<(Epoch, bool)> {
 
 fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     let path = folder.join(name);
-    // An existing file may belong to another user, or be a symbolic link.
+    // Remove any existing file instead of overwriting it: it may belong to another user, or be a symbolic link.
     let _ = fs::remove_file(&path);
     let mut file = File::create_new(path)?;
     file.write_all(text.as_bytes())?;
@@ -218,7 +219,7 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     if let Some(own) = judged.own {
         let prepare = || {
             if epochs.is_some() {
-                // `--use version-2` can import data older than `zoo-1`, which may then lack acknowledged writes.
+                // `--use version-2` can replace `zoo-1` with older data, which may lack acknowledged writes.
                 let in_doubt = judged.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
@@ -333,7 +334,7 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
         if is_there {
             let renamed = fs::rename(&source, &target).and_then(|()| File::open(parent)?.sync_all());
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
-            // Remove the marker, or a folder that the operator moves back would be renamed again at the next start.
+            // Remove the marker. If the operator ever moves this folder back, it must not be renamed again.
             let _ = fs::remove_file(target.join(SET_ASIDE));
             tracing::info!(target: "import", folder = %target.display(), "renamed outdated data folder");
         }

@@ -39,7 +39,8 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-/// Closes the client if the listener panics. Otherwise its callers would wait forever.
+/// Closes the client when the background thread exits, even if a panic in the listener ends the thread. Otherwise
+/// threads that wait for a response would wait forever.
 struct CloseOnExit<'a>(&'a Shared);
 
 impl Drop for CloseOnExit<'_> {
@@ -48,7 +49,8 @@ impl Drop for CloseOnExit<'_> {
     }
 }
 
-/// Uses one server for as long as its connection lasts. Fails with a description if the server cannot be reached.
+/// Connects to `host` and handles its responses until the connection ends. If the server cannot be reached, returns a
+/// description of the problem.
 fn visit(shared: &Shared, host: &HostPort) -> Result<(), String> {
     let result = dial(shared, host).and_then(|stream| {
         let mut connection = Connection { shared, stream, frames: FrameReader::default() };
@@ -265,7 +267,7 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Auth responses are matched by order. Resent identities come first, and no caller waits for them, so queue `None`.
+    // Auth responses are matched to callers by order. Resent identities come first and have no caller: queue `None`.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }

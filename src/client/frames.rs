@@ -36,7 +36,8 @@ pub(crate) const fn next_xid(xid: i32) -> i32 {
     }
 }
 
-/// Returns the payload of the first frame in `bytes`, if it is complete. The frame is 4 bytes longer than its payload.
+/// Returns the payload of the first frame in `bytes`, if that frame is complete. The payload excludes the frame's
+/// 4-byte length prefix.
 #[inline]
 pub(crate) fn first_frame(bytes: &[u8]) -> Result<Option<&[u8]>, &'static str> {
     let Some((len, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };

@@ -27,7 +27,8 @@ pub(crate) struct Grant {
     pub(crate) is_read_only: bool,
 }
 
-/// Appends the frame of a connect request. A server that has not yet applied `last_zxid_seen` rejects it.
+/// Appends the frame of a connect request. A server rejects the request if it has not yet applied the transaction
+/// `last_zxid_seen`.
 pub(crate) fn put_request(
     out: &mut Vec<u8>,
     credentials: &Credentials,

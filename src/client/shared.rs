@@ -90,7 +90,7 @@ impl Writer {
     }
 }
 
-/// Where the background thread blocks, which decides how to stop it.
+/// What the background thread is currently blocked on. Each case needs a different way to stop the thread.
 pub(super) enum Activity {
     /// The thread waits on the condition variable, or does not block.
     Idle,

@@ -14,8 +14,9 @@ const READ_LEN: usize = 32 << 10;
 
 /// A socket with an optional TLS session.
 ///
-/// One thread may read while another writes, through the [writing half](Self::writing_half). The TLS session is locked to
-/// encrypt and decrypt, but not while waiting for the socket. A blocked write must not prevent reading responses.
+/// One thread may read while another writes through the [writing half](Self::writing_half). A thread locks the TLS
+/// session only to encrypt or decrypt, never while it waits for the socket. Otherwise a blocked write would prevent the
+/// other thread from reading responses.
 #[derive(Debug)]
 pub(super) struct Stream {
     socket: Arc<TcpStream>,

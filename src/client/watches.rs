@@ -17,7 +17,7 @@ use crate::wire::watch_event::EventType;
 /// Maximum bytes of paths in one `setWatches2`, so that it stays far below `jute.maxbuffer` (ZOOKEEPER-706).
 const SET_WATCHES_LEN_MAX: usize = 128 << 10;
 
-/// The scope of a persistent watch (Apache's `AddWatchMode`, by its numbers).
+/// The scope of a persistent watch. The numeric values are those of Apache's `AddWatchMode`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]
 pub enum AddWatchMode {
@@ -27,7 +27,7 @@ pub enum AddWatchMode {
     PersistentRecursive = 1,
 }
 
-/// Which watches to remove or to check for (Apache's `WatcherType`, by its numbers).
+/// Which watches to remove or to check for. The numeric values are those of Apache's `WatcherType`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]
 pub enum WatcherType {
@@ -106,7 +106,8 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// Registers `watch` if a response with `code` means that the server has set it.
+    /// Registers `watch` if the server has set it, which depends on the response's `code`. For example, `exists` sets a
+    /// watch even on `NO_NODE`, but `getData` does not.
     pub(super) fn register(&mut self, watch: NewWatch, code: ErrorCode) {
         let kind = match (watch.kind, code) {
             (WatchKind::Exist, ErrorCode::OK) => WatchKind::Data,

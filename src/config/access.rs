@@ -12,9 +12,9 @@ use crate::pipeline::auth::{DigestAlgorithm, EnsembleScheme};
 /// Authentication and access control.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessConfig {
-    /// `enforce.auth.schemes`, if `enforce.auth.enabled`. A client without an identity in one of these schemes may only
-    /// authenticate. Any other request gets SESSIONCLOSEDREQUIRESASLAUTH and closes the connection. If empty,
-    /// authentication is optional.
+    /// `enforce.auth.schemes`, if `enforce.auth.enabled` is true. Until a client has an identity in one of these
+    /// schemes, it may only send authentication requests. The server answers any other request with
+    /// SESSIONCLOSEDREQUIRESASLAUTH and closes the connection. If the set is empty, authentication is optional.
     pub enforced_schemes: BTreeSet<String>,
     /// `skipACL`: no access is ever checked.
     pub skip_acl: bool,
@@ -60,9 +60,9 @@ impl AccessConfig {
     }
 }
 
-/// Returns the schemes with one of which a client must authenticate (Apache's `AuthenticationHelper`). The set is empty
-/// if authentication is optional. Fails if this server cannot enforce a setting, because ignoring the setting would
-/// admit unauthorized clients.
+/// Returns the enforced authentication schemes (Apache's `AuthenticationHelper`). A client must authenticate with at
+/// least one of them. The set is empty if authentication is optional. Fails if this server cannot enforce a setting,
+/// because ignoring the setting would admit unauthorized clients.
 fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Result<BTreeSet<String>, ConfigError> {
     let unprotected = |setting: &Setting, problem: String, advice: &str| {
         ConfigError::new(ErrorKind::Unprotected, problem, advice).key(&setting.key).at(Some(setting.place.clone()))

@@ -41,7 +41,8 @@ impl AuditConfig {
         Ok(settings.flag("audit.enable", false).then_some(config))
     }
 
-    /// Builds the options of the audit log. The default format is that of the server's log.
+    /// Builds the options of the audit log. If `zoo.audit.format` is not set, the audit log uses the same format as the
+    /// server's log.
     pub fn options(&self, is_log_json: bool) -> Options {
         let format = self.format.unwrap_or(if is_log_json { Format::Json } else { Format::Text });
         Options { destination: self.destination.clone(), format, queue_bytes_max: self.queue_bytes_max }

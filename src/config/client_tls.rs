@@ -16,8 +16,8 @@ use crate::tls::{Connector, HostNames, Keys, TlsError};
 /// only the certificate. Apache ZooKeeper has no such setting.
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
-/// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. They replace Java's
-/// default trust store.
+/// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
+/// configured, a client uses one of these files, where zkCli would use Java's default trust store.
 const SYSTEM_TRUST: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -171,7 +171,7 @@ mod tests {
         let certificate = ("ssl.keyStore.location", both.as_str());
         let pair = |key| with(&[secure[0], secure[1], certificate, (PRIVATE_KEY, key)]);
         assert!(with(&[secure[0], secure[1], certificate]).expect("one file").is_some());
-        // If both files contain a key, the key in the first file is used.
+        // A key in the certificate file takes precedence over the key in the separate key file.
         assert!(pair(&other).expect("two files").is_some());
         assert!(pair("/none").expect_err("no such file").contains("/none"));
         let lone = with(&[secure[0], secure[1], (PRIVATE_KEY, both.as_str())]);

@@ -33,12 +33,14 @@ use super::settings::{Settings, canonical};
 /// Maximum number of shards. Each pair of cores has its own queue, so the number of queues grows with the shards.
 pub const SHARDS_MAX: usize = 256;
 
-/// With this many cores or fewer, the replica has no dedicated core and no thread spins by default.
+/// On a machine with this many cores or fewer, the replica thread shares its core by default. On such a machine, idle
+/// threads also sleep at once by default, instead of polling for work.
 const SHARED_CORES_MAX: usize = 4;
 
 /// Default time, in microseconds, that a replica or log thread on a dedicated core polls for work (spins) before it
-/// sleeps. The default is close to the cost of a cross-core wake-up, which is 5 to 40 us. A short wait then avoids the
-/// wake-up. A long wait pays for both the spin and the wake-up, which is about twice the cost of sleeping at once.
+/// sleeps. The default is close to the cost of waking a thread on another core, which is 5 to 40 us. If work arrives
+/// during the spin, that cost is saved. If work arrives later, the thread pays for both the spin and the wake-up, which
+/// is about twice the cost of sleeping at once.
 pub const SPIN_US_DEFAULT: u32 = 50;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
@@ -54,7 +56,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine with these cores and no disk interrupt affinity.
+    /// A machine with these cores, on which no single core handles all interrupts of a disk.
     pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
         Self { cores: cores.into(), core_of_disk: |_| None }
     }
@@ -65,9 +67,9 @@ impl Machine {
 pub struct Cores {
     /// The core of each shard. Several shards may have the same core.
     pub shards: Vec<usize>,
-    /// The replica.
+    /// The core of the replica thread.
     pub replica: usize,
-    /// The log.
+    /// The core of the log thread.
     pub log: usize,
     /// How long replica and log poll for work before they sleep, in microseconds. 0 disables spinning.
     pub spin_us: u32,
@@ -125,7 +127,7 @@ impl Cores {
     /// If `available` is empty.
     fn lay_out(available: &[usize], disk: Option<usize>, settings: &CoreSettings) -> Result<Self, ConfigError> {
         assert!(!available.is_empty(), "no core to run on");
-        // The disk's core comes first. The others keep their order.
+        // Move the core that handles the disk's interrupts to the front. The others keep their order.
         let disk = disk.filter(|core| available.contains(core));
         let preferred: Vec<_> =
             disk.into_iter().chain(available.iter().copied().filter(|&core| Some(core) != disk)).collect();
@@ -150,7 +152,7 @@ impl Cores {
             let other = if log == *first { *second } else { *first };
             return Ok(Self { shards: vec![other], replica: other, log, spin_us: settings.spin_us.unwrap_or(0) });
         }
-        // With dedicated cores, the log gets the disk's core, because the log is the thread that waits for the disk.
+        // If replica and log get separate cores, the log gets the disk's interrupt core, as it waits for the disk.
         let (replicas, logs) = match disk {
             _ if shared => (preferred[0], preferred[0]),
             Some(_) => (preferred[1], preferred[0]),

@@ -1,7 +1,7 @@
 //! The data folders: their location, the server id (`myid`), and safety checks at startup.
 //!
-//! This server has its own file format, so it uses `zoo-1` next to Apache's `version-2`. `storage::apache::origin`
-//! decides which of the two is current.
+//! This server has its own file format, so it keeps its files in a folder `zoo-1`, next to Apache's folder `version-2`.
+//! If both exist, `storage::apache::origin` decides which one holds the current data.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ use crate::storage::snapshot::format::{installed_zxid, snapshot_zxid};
 /// The folder of our files, in `dataDir` and `dataLogDir`.
 pub const FOLDER: &str = "zoo-1";
 
-/// The folder of Apache's files, in the same places.
+/// The folder of Apache's files, in `dataDir` and `dataLogDir`.
 pub const APACHE_FOLDER: &str = "version-2";
 
 /// Marker file with which the operator declares an empty server to be new.
@@ -145,12 +145,12 @@ pub fn check_voter(
 /// were copied by hand or the log is lost. The operator must confirm that the server may start anyway
 /// ([`take_initialize`]). Call this after [`prepare`].
 ///
-/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. Normally
-/// that file also means that the member is new. If the result is true, the caller must not treat the member as new,
-/// because it may have lost writes together with its log.
+/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. The operator
+/// creates the same file to declare an empty server new. A server without its log is not new, however: it may have lost
+/// writes together with the log. So if the result is true, the caller must not treat the member as new.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
-    // Also accept segments that are misplaced in `dataDir`. Opening the disk rejects them later, with better advice.
+    // Accept segments misplaced in `dataDir` too. Opening the storage rejects them later, with a more helpful error.
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
@@ -179,8 +179,9 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     .at(Some(Location::File(folder(data_log_dir)))))
 }
 
-/// Creates the marker for [`check_log`] next to the snapshots. Call this after the log is created, so that the marker
-/// never refers to a log that did not exist. A failure is only logged.
+/// Creates the marker file `has-log` next to the snapshots, which tells [`check_log`] at later starts that a log must
+/// exist. Call this after the log is created, so that the marker never refers to a log that did not exist. A failure is
+/// only logged.
 pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
     let expected = folder(data_dir).join(LOG_EXPECTED);
     if has_segment(data_log_dir)
@@ -219,7 +220,7 @@ mod tests {
         assert_eq!(prepare(&data, &log, false).unwrap(), folders);
     }
 
-    /// ZOOKEEPER-2325, for a separate `dataLogDir` that is not mounted.
+    /// If a separate `dataLogDir` is not mounted, the server must not start without its log (compare ZOOKEEPER-2325).
     #[test]
     fn a_server_whose_log_is_gone_is_not_started() {
         let (data, log) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

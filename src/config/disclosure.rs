@@ -1,7 +1,8 @@
 //! The configuration as the admin commands show it: without secrets.
 //!
-//! The admin port needs no login, so this module shows only text that is known to be harmless. A secret can also be in
-//! a comment, under a misspelled key, on a line of its own, or in a line that a stray backslash has joined to another.
+//! The admin port needs no login, so this module shows only text that is known to be harmless. Masking only the values
+//! of password keys would not be enough. A secret can also be in a comment, under a misspelled key, on a line of its
+//! own, or in a line that a stray backslash has joined to another.
 
 use std::fs;
 use std::path::Path;

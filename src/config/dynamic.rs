@@ -6,19 +6,20 @@
 //! | `zoo.cfg` | the static settings, and `dynamicConfigFile=` with the path of the file below |
 //! | `zoo.cfg.dynamic.<version>` | the committed configuration: `server.N`, `group.N`, `weight.N`; the version is hexadecimal |
 //! | `zoo.cfg.dynamic.next` | a newer proposed configuration with its version; removed when it is committed |
-//! | `zoo.cfg.bak` | zoo.cfg from the last start at which it listed the members |
+//! | `zoo.cfg.bak` | a copy of zoo.cfg, made at every start as long as zoo.cfg itself lists the members |
 //!
-//! zoo.cfg is rewritten when the first runtime configuration is committed. The member lines are removed, and so is the
-//! client port if the configuration includes it. Unlike Apache's server, this one keeps all other lines, including
-//! comments. Each file is written under a temporary name, synced and renamed. Sources:
-//! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig`, `backupOldConfig`.
+//! zoo.cfg is rewritten when the first reconfiguration is committed. The `server.N` and other membership lines are
+//! removed. The client port is removed too, if this server's `server.N` line includes a client address. Unlike Apache's
+//! server, this one keeps all other lines, including comments. Each file is written under a temporary name, synced and
+//! renamed. Sources: `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig`, `backupOldConfig`.
 //!
 //! # Where zoo.cfg cannot be changed
 //!
 //! In containers, zoo.cfg is often in a read-only folder. Both dynamic files then go to `dataDir`, under the same
-//! names. If zoo.cfg is a symbolic link, `dataDir` also gets a copy of the dynamic file, because the link's target may
-//! be replaced at any time (as with a Kubernetes ConfigMap). At startup the server uses whichever configuration is
-//! newer.
+//! names. At startup the server compares the configurations next to zoo.cfg and in `dataDir`, and uses the newer one.
+//!
+//! If zoo.cfg is a symbolic link, its target may be replaced at any time, as with a Kubernetes ConfigMap. So in that
+//! case `dataDir` always gets a copy of the committed configuration.
 //!
 //! A data volume can be copied to other machines, and servers that start from the copy must not connect to the original
 //! ensemble. So each dynamic file in `dataDir` records the members that zoo.cfg listed when the file was written
@@ -27,8 +28,10 @@
 //! # A crash between two operations
 //!
 //! The order of the file operations guarantees that a restart finds every configuration that this server has
-//! acknowledged, either as committed or as proposed. A server that is not a member of its current configuration still
-//! needs its own addresses. A comment in the dynamic file stores them ([`NOT_A_MEMBER`]).
+//! acknowledged, either as committed or as proposed.
+//!
+//! A server that has not joined yet, or was removed, has no `server.N` line in the committed configuration. It still
+//! needs its own addresses to start, so a comment in the dynamic file stores that line ([`NOT_A_MEMBER`]).
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -71,14 +74,15 @@ const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 /// Base name of the dynamic files if the server has no zoo.cfg.
 const NAME_DEFAULT: &str = "zoo.cfg";
 
-/// The files of one server.
+/// Saves one server's committed and proposed configurations in dynamic files.
 #[derive(Debug)]
 pub(super) struct DynamicFiles {
     /// zoo.cfg, if reconfigurations may change it.
     static_file: Option<PathBuf>,
-    /// The path that zoo.cfg would have in `dataDir`.
+    /// `dataDir` joined with the file name of zoo.cfg. The paths of the dynamic files in `dataDir` are derived from it.
     in_data_dir: PathBuf,
-    /// The members in zoo.cfg, as comments for the files in `dataDir`.
+    /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, so
+    /// that `is_foreign` can recognize a volume that was copied from another machine.
     comments: String,
     saved: Mutex<Saved>,
 }
@@ -99,8 +103,8 @@ fn beside(static_file: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// The path that zoo.cfg would have in `dataDir`. Dynamic files go next to it if they cannot be written next to
-/// zoo.cfg.
+/// Joins `dataDir` with the file name of zoo.cfg, for example `/data/zoo.cfg`. If the dynamic files cannot be written
+/// next to the real zoo.cfg, their paths are derived from this one, as in `/data/zoo.cfg.dynamic.next`.
 pub(super) fn in_data_dir(data_dir: &Path, static_file: Option<&Path>) -> PathBuf {
     data_dir.join(static_file.and_then(Path::file_name).unwrap_or_else(|| NAME_DEFAULT.as_ref()))
 }
@@ -142,8 +146,8 @@ pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
 }
 
 impl DynamicFiles {
-    /// Creates the file set for a server that starts with these configurations. `own` is the server's line in one of
-    /// them, or in an earlier configuration.
+    /// Creates the store for a server that starts with the configurations `committed` and `last_seen` (proposed). `own`
+    /// is this server's `server.N` line from one of them, or from an earlier configuration if neither lists the server.
     pub(super) fn new(
         files: &ConfigFiles,
         data_dir: &Path,
@@ -172,8 +176,8 @@ impl DynamicFiles {
     }
 
     /// Removes the file of the proposed configuration. A failure is only logged, because a leftover file does little
-    /// harm. At worst, after the next start the server requires a quorum in both configurations until it learns which
-    /// one is committed.
+    /// harm. At worst, the server loads the outdated proposal at its next start. It then requires a quorum in both the
+    /// committed and the proposed configuration, until it learns which one applies.
     fn forget_last_seen(&self) {
         for static_file in self.static_file.iter().chain([&self.in_data_dir]) {
             let file = next_file(static_file);
@@ -230,8 +234,9 @@ impl DynamicFiles {
         Ok(())
     }
 
-    /// Calls `save` to write next to zoo.cfg. If that fails, calls `save` again to write in `dataDir`, and returns the
-    /// reason for the first failure. The second argument of `save` says whether it may change zoo.cfg.
+    /// Calls `save` to write next to zoo.cfg, and returns `Ok(None)` if that succeeds. Otherwise calls `save` again to
+    /// write in `dataDir`, and returns the reason for the first failure as `Ok(Some(reason))`. The second argument of
+    /// `save` is true only in the first call, which may change zoo.cfg.
     fn save_somewhere(&self, save: impl Fn(&Path, bool) -> Result<(), String>) -> Result<Option<String>, String> {
         let reason = match self.static_file.as_deref().map(|zoo_cfg| save(zoo_cfg, true)) {
             Some(Ok(())) => return Ok(None),
@@ -328,8 +333,8 @@ fn natural_lines(mut bytes: &[u8]) -> Vec<&[u8]> {
     lines
 }
 
-/// Formats a configuration as Apache does: lines in lexical order, and a version line only if the file name has no
-/// version.
+/// Formats a configuration as Apache does, with the lines in lexical order. `with_version` adds the `version=` line.
+/// The `.next` file needs that line, because its name does not contain the version.
 fn lines_of(membership: &Membership, with_version: bool) -> String {
     let text = membership.to_text();
     let mut lines: Vec<String> =

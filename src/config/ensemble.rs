@@ -27,7 +27,7 @@ pub(super) fn is_member_key(key: &str) -> bool {
         || key == "version"
 }
 
-/// Converts a membership error. The result has no location yet.
+/// Converts an error of the `quorum` module into a configuration error, without a file or line number.
 fn refused(error: QuorumError) -> ConfigError {
     let kind = match error.kind {
         QuorumErrorKind::Conflict | QuorumErrorKind::NoVoter => ErrorKind::Conflict,

@@ -1,9 +1,10 @@
 //! The shell scripts next to zoo.cfg that Apache's start scripts source ([`NAMES`]). Many operators keep their JVM
 //! flags there.
 //!
-//! No shell is run. Plain assignments are evaluated, with variables and quotes as in `export JVMFLAGS="$JVMFLAGS
-//! -Dkey=value"`. A command substitution becomes [`UNKNOWN`], so that the other flags of the assignment still apply.
-//! Every line that is not a plain assignment is reported, so that the operator can set its flags elsewhere.
+//! No shell is run. Plain assignments are evaluated, with variables and quotes as in
+//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. A command substitution such as `$(hostname)` is replaced by the
+//! placeholder [`UNKNOWN`], so that the other flags of the assignment still apply. Every line that is not a plain
+//! assignment is reported, so that the operator can move any flags in that line elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 

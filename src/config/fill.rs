@@ -28,7 +28,7 @@ const STANDALONE_SESSION_SERVER_ID: ServerId = ServerId(1);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Default limit of concurrent TLS handshakes. Apache's server has no limit by default. This server has one, because
-/// with more handshakes in progress they would time out before they complete.
+/// too many concurrent handshakes slow each other down until they time out.
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
 /// The length limit for log records is never set below this value, because a record can be much longer than its
@@ -37,9 +37,10 @@ const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 const RECORD_LEN_MIN: usize = 8 << 20;
 
 /// Returns the maximum length of a transaction, in bytes. The limit ensures that Apache's servers can read every log
-/// record. They reject a record that is longer than `jute.maxbuffer` plus an allowance, by default twice
-/// `jute.maxbuffer` in total. A valid request can exceed this limit only if its ACLs have many `auth` entries, because
-/// each of those expands to the client's identities.
+/// record. By default, they reject a record that is longer than twice `jute.maxbuffer`.
+///
+/// The transaction of a valid request exceeds this limit only if the request's ACLs have many entries with the scheme
+/// `auth`. The server expands each such entry into one entry per identity of the client.
 fn txn_bytes_max(request_len_max: usize) -> usize {
     let apaches_max = request_len_max.saturating_add(request_len_max.max(1024));
     apaches_max.saturating_sub(pipeline::TXN_OVERHEAD_BYTES).max(pipeline::TXN_OVERHEAD_BYTES)

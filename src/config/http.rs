@@ -21,10 +21,10 @@ const METRICS_PORT_DEFAULT: u16 = 7000;
 const IDLE_TIMEOUT_DEFAULT_MS: i32 = 30_000;
 const RATE_LIMIT_DEFAULT_MS: i32 = 300_000;
 
-/// The provider that opens the Prometheus port.
+/// The `metricsProvider.className` that enables the Prometheus port.
 const PROMETHEUS_PROVIDER: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 
-/// The package of Apache's providers that open no port.
+/// The Java package of Apache's built-in metrics providers, which open no port.
 const BUILT_IN_PROVIDERS: &str = "org.apache.zookeeper.metrics.impl.";
 
 /// The HTTP ports.
@@ -34,7 +34,7 @@ pub struct HttpConfig {
     pub admin: Option<AdminConfig>,
     /// `metricsProvider.httpHost` and `metricsProvider.httpPort`, if the Prometheus provider is selected.
     pub metrics: Option<Listen>,
-    /// `metricsProvider.exportJvmInfo`.
+    /// `metricsProvider.exportJvmInfo`: whether `/metrics` includes the `process_*` metrics.
     pub exports_process: bool,
     /// `admin.commandURL`, with a leading slash and no trailing one.
     pub command_path: String,

@@ -64,11 +64,12 @@ const FILE_ONLY: &[&str] = &[
     "version",
 ];
 
-/// Keys that can lock out unauthenticated clients. Each is paired with the value that turns its protection off.
+/// Keys that can make the server reject unauthenticated clients. Each key is paired with the value that admits such
+/// clients.
 const PROTECTIONS: &[(&str, &str)] =
     &[("sessionRequireClientSASLAuth", "false"), ("enforce.auth.enabled", "false"), ("allowSaslFailedClients", "true")];
 
-/// Properties of Apache's loggers begin with one of these.
+/// Prefixes of the properties that configure Apache's loggers. This server ignores them, except for `AUDIT_FILE`.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
 
 /// The properties of Apache's loggers that locate the audit log.
@@ -131,9 +132,9 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Fails if a script may turn on one of the `PROTECTIONS` but cannot be evaluated without a shell. The server could
-    /// then miss the flag and run unprotected. Keys that are already set are exempt: `is_set` returns whether a key has
-    /// a value from any source.
+    /// Fails if a script contains a flag that turns on one of the `PROTECTIONS`, and the script cannot be evaluated
+    /// without a shell. For example, the flag may be inside an `if`. The server could then miss the flag and run
+    /// unprotected. The check skips a key that already has a value from any source, as reported by `is_set`.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
             let flag = format!("-Dzookeeper.{key}=");

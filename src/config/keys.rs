@@ -16,7 +16,7 @@ pub(super) enum Effect {
     NoneUnlessFalse(NoticeKind),
 }
 
-/// `key` must not have the `zookeeper.` prefix.
+/// Returns the effect that setting `key` has on this server. `key` must not have the `zookeeper.` prefix.
 pub(super) fn effect(key: &str) -> Effect {
     if ACTS.contains(&key) {
         return Effect::Acts;

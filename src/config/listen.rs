@@ -90,7 +90,8 @@ pub(super) fn read_with_default(
     listen(settings, port, number.unwrap_or_else(|| default_port.into()), host)
 }
 
-/// Checks the `number` that the key `port` sets, and resolves `host`.
+/// Builds a listen address: checks that `number` is a valid TCP port, and resolves `host`. `port` is the name of the
+/// key that set `number`, for the error message.
 fn listen(
     settings: &mut Settings,
     port: &'static str,

@@ -22,7 +22,7 @@ pub(super) struct MemberLines {
     pub(super) in_zoo_cfg: Option<Membership>,
     /// The dynamic file that `committed` is from.
     file: Option<PathBuf>,
-    /// Whether that file is in `dataDir`, so that zoo.cfg is out of date.
+    /// Whether `file` is in `dataDir`. If so, the members in zoo.cfg are out of date.
     is_in_data_dir: bool,
     /// Whether the command line or the environment names members, too.
     is_said_elsewhere: bool,
@@ -33,9 +33,9 @@ pub(super) struct MemberLines {
 pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
-    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is the case if `line` is not part
-    /// of the committed configuration. zoo.cfg is updated only when a configuration is committed, so until then the two
-    /// may legitimately differ.
+    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is the case if the committed
+    /// configuration does not list this server, for example while the server is joining. zoo.cfg is updated only when a
+    /// configuration is committed, so until then `clientPort` may legitimately differ from `line`.
     pub(super) defers_to_client_port: bool,
 }
 
@@ -218,10 +218,12 @@ fn saved_in_data_dir(
     None
 }
 
-/// Returns the newest proposed configuration, if it is newer than the committed one. A proposal is ignored if its
-/// version is the first zxid of an epoch and the committed configuration has no version. Such a proposal does not come
-/// from a reconfiguration and changes no members. Before ZOOKEEPER-3829, Apache's servers wrote one at the start of an
-/// epoch and left its file behind, regardless of `reconfigEnabled`.
+/// Returns the newest proposed configuration, if it is newer than the committed one.
+///
+/// Before ZOOKEEPER-3829, Apache's servers wrote a proposed configuration at the start of an epoch and left its file
+/// behind, regardless of `reconfigEnabled`. Such a proposal does not come from a reconfiguration and changes no
+/// members. Its version is a zxid with counter 0. This function ignores such a proposal if the committed configuration
+/// has no version.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

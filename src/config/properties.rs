@@ -67,7 +67,7 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // As in Java, skip blank lines and comments until the entry has text, even after a line with only `\`.
+            // As in Java, skip blank lines and comments while the entry is empty. A line with only `\` leaves it empty.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {

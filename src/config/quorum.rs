@@ -17,8 +17,7 @@ pub struct QuorumConfig {
     pub ensemble: Membership,
     /// A newer configuration that was proposed but not committed when the server stopped (`zoo.cfg.dynamic.next`).
     pub last_seen: Option<Membership>,
-    /// This server's own `server.N` line. It is not in `ensemble` before the server joins or after the server is
-    /// removed.
+    /// This server's own `server.N` line. `ensemble` lacks this line if the server has not joined yet or was removed.
     pub own: Member,
     /// `standaloneEnabled`: a single voter runs standalone.
     pub standalone_enabled: bool,

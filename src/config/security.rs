@@ -293,7 +293,7 @@ fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConf
     Ok(Some(TlsConfig { listen, port_unification, acceptor, handshakes_max }))
 }
 
-/// The handshakes that a port accepts.
+/// The TLS handshake settings of a port: client certificates, protocol versions and cipher suites.
 #[derive(Clone, Copy)]
 pub(super) struct Handshake<'a> {
     pub(super) client_auth: ClientAuth,

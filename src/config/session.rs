@@ -12,7 +12,7 @@ pub struct SessionConfig {
     pub timeout_min_ms: u32,
     /// `maxSessionTimeout`, milliseconds; by default 20 ticks.
     pub timeout_max_ms: u32,
-    /// `readonlymode.enabled`: also allows the four-letter command `isro`.
+    /// `readonlymode.enabled`. Setting it also allows the four-letter command `isro`.
     pub read_only_mode: bool,
     /// Whether session passwords may be derived from a secret key, so that no client can compute them. False with
     /// `zoo.sessionPasswords=apache`, which derives them from the session id alone.

@@ -106,13 +106,13 @@ impl Settings {
         }
     }
 
-    /// `Integer.getInteger`.
+    /// Parses an `i32` leniently, like Java's `Integer.getInteger`.
     pub(super) fn lenient_int(&mut self, key: &'static str, default: i32) -> i32 {
         let number = self.lenient(key, i64::from(default), i64::from(i32::MIN), i64::from(i32::MAX));
         i32::try_from(number).expect("within the range just asked for")
     }
 
-    /// `Long.getLong`.
+    /// Parses an `i64` leniently, like Java's `Long.getLong`.
     pub(super) fn lenient_long(&mut self, key: &'static str, default: i64) -> i64 {
         self.lenient(key, default, i64::MIN, i64::MAX)
     }

@@ -24,7 +24,7 @@ pub(super) fn nearest(key: &str) -> Option<String> {
 
 fn nearest_of<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let key: Vec<char> = key.to_lowercase().chars().collect();
-    // Allow one mistake in short keys, and one more for every eight letters.
+    // Allow one mistake, plus one for every eight letters. Allow none in keys of fewer than four letters.
     let mistakes_max = if key.len() < 4 { 0 } else { 1 + key.len() / 8 };
     let distance = |known: &str| distance(&key, &known.to_lowercase().chars().collect::<Vec<_>>());
     let (mistakes, known) = known.map(|known| (distance(known), known)).min()?;

@@ -8,13 +8,13 @@ use super::settings::Settings;
 pub struct TreeConfig {
     /// `extendedTypesEnabled`: TTL nodes.
     pub extended_types: bool,
-    /// `emulate353TTLNodes`: owners of TTL nodes are read as ZooKeeper 3.5.3 wrote them.
+    /// `emulate353TTLNodes`: the `ephemeralOwner` of a TTL node is decoded in the format of ZooKeeper 3.5.3.
     pub emulate_353: bool,
     /// `reconfigEnabled`.
     pub reconfig_enabled: bool,
     /// `enforceQuota`: hard quotas refuse writes.
     pub enforce_quota: bool,
-    /// `digest.enabled`: the tree's digest is kept and shown by `hash`.
+    /// `digest.enabled`: the server maintains the tree's digest, and the `hash` command shows it.
     pub digest_enabled: bool,
     /// `closeSessionTxn.enabled`: closeSession transactions carry the paths that they delete.
     pub close_session_txn: bool,

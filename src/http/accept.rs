@@ -46,9 +46,9 @@ const REQUESTS_MAX: u32 = 1000;
 /// starts.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
-/// How many file descriptors HTTP connections must leave free. The reserve is needed because the server stops if the
-/// log cannot open a file. The reserve for ZooKeeper client connections is a third larger, so those connections reach
-/// their limit first. Health checks can then still connect.
+/// How many file descriptors HTTP connections must leave free. The log needs this reserve, because the server stops if
+/// the log cannot open a file. ZooKeeper client connections must leave a third more descriptors free than HTTP
+/// connections. Health checks can therefore still connect when clients no longer can.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -91,10 +91,10 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
     }
 }
 
-/// Returns the socket, unless it would use a reserved descriptor. In that case, evicts a connection and tries to move
-/// the socket to the freed descriptor.
+/// Returns the socket if it leaves enough file descriptors free (see `files_reserved`). Otherwise, closes another
+/// connection and tries to move the socket to the descriptor that was freed. Returns `None` if that fails too.
 async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
-    // The kernel assigns the lowest free descriptor, so the socket's number is a lower bound on the open files.
+    // The kernel assigns the lowest free descriptor, so descriptor number n means that at least n files are open.
     let fits =
         |socket: &TcpStream| u64::from(socket.as_raw_fd().unsigned_abs()) + files_reserved(files_max) < files_max;
     if fits(&socket) {
@@ -198,7 +198,7 @@ async fn speak_http(
         .max_buf_size(HEAD_BYTES_MAX)
         // Probes such as `printf ... | nc` close their side before they read the response.
         .half_close(true)
-        // Jetty writes `Content-Type`, and some scripts match it with that case.
+        // Capitalize header names as Apache's Jetty does (`Content-Type`), because some scripts match the exact case.
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service)
         .await

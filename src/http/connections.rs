@@ -1,7 +1,7 @@
 //! Limits the number of connections on a port, and detects idle ones.
 //!
-//! A full port does not refuse new connections, because an attacker could then block all health checks. It closes an
-//! old connection instead.
+//! A port that has reached its limit does not refuse new connections, because an attacker could then block all health
+//! checks by keeping the port full. Instead, the port closes (evicts) an old connection.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,11 +55,12 @@ impl Connections {
         self.open.push(Connection { address, activity, task });
     }
 
-    /// Closes one connection of the client address that has the most connections. Among those, it prefers the
-    /// connection that has been idle longest.
+    /// Closes one connection to make room for a new one. It picks the client address that has the most connections.
+    /// Among the connections from that address, it prefers the one that has been idle longest.
     ///
-    /// Only the older half of the port's connections can be evicted. Otherwise, on a port full of busy connections,
-    /// each new connection would evict the previous new one before the server has read its request.
+    /// Only the older half of the port's connections can be evicted. Without this rule, the newest connection would be
+    /// the only idle one on a port full of busy connections. The next connection to arrive would then evict it before
+    /// the server has read its request.
     pub(super) fn evict(&mut self) {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
         self.open.iter().for_each(|connection| *counts.entry(connection.address).or_default() += 1);

@@ -23,12 +23,14 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server may take to report its status.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After a status query, the next query of the same kind waits for this multiple of the first query's duration. A flood
-/// of requests therefore takes only a small part of the time of the shards and the replica.
+/// After a status query, the next query of the same kind must wait. The pause is the first query's duration multiplied
+/// by this factor. Even a flood of HTTP requests therefore uses only a small share of the shards' and the replica's
+/// time.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest pause between two status queries of the same kind. The pause grows with a query's duration, as an
-/// estimate of its cost. On a busy server that estimate is too high, because the query spends most of its time waiting.
+/// The longest pause between two status queries of the same kind. The pause grows with a query's duration, because the
+/// duration is an estimate of the query's cost. The limit is needed on a busy server, where a query spends most of its
+/// time waiting, so its duration overstates its cost.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
@@ -44,7 +46,7 @@ pub(super) struct Context {
     pub(super) budget: Budget,
     pub(super) console: Console,
     pub(super) commands: CommandState,
-    /// The metrics of the HTTP interfaces, which the server includes in its own.
+    /// The metrics that the HTTP interfaces record. The server reports them together with its other metrics.
     figures: Arc<Mutex<Figures>>,
     inspector: Mutex<Option<Inspector>>,
     /// One queue for each kind of query, so that a flood of one kind does not delay the others.

@@ -21,7 +21,7 @@ pub(super) struct Exporter {
 }
 
 impl Exporter {
-    /// Call this when the process starts.
+    /// Call this when the process starts, because the current time is reported as the start time of the process.
     pub(super) fn new(exports_process: bool) -> Self {
         Self {
             window: Mutex::new(Window::new(clock::now())),

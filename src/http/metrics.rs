@@ -38,7 +38,7 @@ pub(super) async fn slide_window(context: Arc<Context>) {
     loop {
         tokio::time::sleep(Window::STEP).await;
         let shared = context.clone();
-        // Ignore a failure: the window then only covers a longer period until the next step.
+        // Ignore a failure, because the next iteration advances the window again.
         let _ = context.observe(Word::Mntr, move |observation| shared.exporter.advance(observation)).await;
     }
 }

@@ -5,7 +5,8 @@ use std::io::Read;
 use crate::ids::Zxid;
 use crate::tree::Version;
 
-/// The owner of the running server. Only the owner can stop the server and start it again.
+/// Restores a snapshot. The owner of the running server implements this trait, because a restore stops the server and
+/// starts it again, which only the owner can do.
 pub trait Restorer: Send + Sync {
     /// Replaces the data with the Apache snapshot file in `body`, and returns its zxid. `current` is the tree that is
     /// replaced. Blocks until the new data is durable and the server has started again. Calls must not overlap.

@@ -97,7 +97,8 @@ impl HttpServer {
         self.context.attach(inspector);
     }
 
-    /// Disconnects the interfaces from a server that restarts. Responses say that it is starting again.
+    /// Disconnects the interfaces from a server that is restarting. Until the next `attach`, responses report that the
+    /// server is starting.
     pub fn detach(&self) {
         self.context.detach();
     }

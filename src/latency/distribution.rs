@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 
 use super::histogram::{Histogram, Tally};
 
-/// Each power of two is divided into 2^4 buckets. The middle of a bucket is then within 3.2% of its values.
+/// The range between two consecutive powers of two is divided into 2^4 buckets. The midpoint of a bucket then differs
+/// by at most 3.2% from any value in the bucket.
 const PRECISION_BITS: u32 = 4;
 
 /// A [`Tally`] with quantiles. Values below 32 are exact.

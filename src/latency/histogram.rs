@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram as Buckets;
 
-/// One minute in microseconds. Quantiles clamp longer latencies to this value.
+/// One minute in microseconds. In quantiles, a longer latency counts as this value.
 pub const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// Count, sum, minimum and maximum of a series of values.
@@ -120,7 +120,7 @@ impl Histogram {
 
     /// The latency at `quantile` (0 to 1) in microseconds, or 0 if empty. The maximum is exact.
     pub fn quantile(&self, quantile: f64) -> u64 {
-        // A bucket reports its upper bound, which may exceed every recorded value.
+        // The result is a bucket's upper bound, which may exceed every recorded value. Cap it at the maximum.
         self.buckets.value_at_quantile(quantile).min(self.tally.max)
     }
 

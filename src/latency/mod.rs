@@ -16,22 +16,22 @@
 //!
 //! | stage | from | to | counted |
 //! |---|---|---|---|
-//! | decode | read from the socket | all requests of that read are parsed; reads are answered, writes handed to the replica | per request |
+//! | decode | read from the socket | all received requests are parsed; read requests are answered, and write requests are handed to the replica | per request |
 //! | queue | handed to the replica | the batch is sent to the log and the followers, or from a follower to the leader | per request |
 //! | log_write | a frame is submitted to the disk | written | per frame |
 //! | sync | written | durable | per frame |
 //! | quorum | leader: proposal sent; follower: request forwarded | leader: committed; follower: commit received | leader: per transaction; follower: per request |
-//! | publish | durable or committed | the responding shard has the version | per response |
-//! | answer | the response is ready: the reads of a batch are done, or the version has arrived | written to the socket | per response |
+//! | publish | durable or committed | the responding shard has the new version of the tree | per response |
+//! | answer | the response is ready: the reads of a batch are done, or the new version of the tree has arrived | written to the socket | per response |
 //!
 //! Notes:
-//! - A frame holds the batches that arrived while the previous frame was written. If the device writes through in one
-//!   command (DSYNC), the whole time counts as `sync`, and `log_write` is empty. Without `forceSync` there is no
-//!   `sync`.
-//! - Requests that arrive together share one clock read. So for a pipelining client, `decode` covers the whole burst,
-//!   and its reads are answered together.
+//! - A frame is one write to the log. It holds the batches that arrived while the previous frame was being written.
+//! - If a single disk command both writes a frame and makes it durable (DSYNC), the whole time counts as `sync`, and
+//!   `log_write` is empty. Without `forceSync` there is no `sync`.
+//! - The clock is read only once for requests that arrive together. So if a client pipelines a burst of requests,
+//!   `decode` covers the whole burst, and the read requests in the burst are answered together.
 //! - Thread wake-ups between stages count in the operation's latency but in no stage.
-//! - For a slow reader, the latency ends at the first attempt to write the response.
+//! - If a client reads its responses slowly, the latency still ends at the first attempt to write the response.
 //! - `auth` and `sasl` are answered at once and not counted, as in Apache ZooKeeper. Unanswered requests (the
 //!   connection closed, the leader stepped down) are not counted either.
 //!

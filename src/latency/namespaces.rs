@@ -1,4 +1,5 @@
-//! Values by namespace, which is the name of a top-level znode. Clients choose these names, so the table is bounded.
+//! A table with one value per namespace. A namespace is the name of a top-level znode, for example `app` for
+//! `/app/locks`. Clients choose these names, so the table limits their number and length.
 
 /// Maximum number of namespaces with their own key.
 pub const NAMESPACES_MAX: usize = 256;
@@ -6,7 +7,8 @@ pub const NAMESPACES_MAX: usize = 256;
 /// Maximum length of a key in bytes.
 const KEY_LEN_MAX: usize = 128;
 
-/// The key shared by namespaces that exceed a limit, or whose names could confuse a parser.
+/// The key shared by all namespaces that get no key of their own. That happens if the table is full, if the name is too
+/// long, or if the name has characters that could confuse a parser of the metrics.
 const OTHER: &str = "_other";
 
 /// One value per namespace. Only the first use of a key allocates.
@@ -43,7 +45,7 @@ impl<T: Default> Namespaces<T> {
         &mut self.entries[self.last].1
     }
 
-    /// Adds the values of `other`, within the same limits.
+    /// Adds the values of `other`. The limit on the number of namespaces still applies.
     pub fn merge(&mut self, other: &Self, add: impl Fn(&mut T, &T)) {
         other.iter().for_each(|(key, value)| add(self.of_name(key.as_bytes()), value));
     }

@@ -16,7 +16,8 @@ pub enum Change<'a> {
     All(&'a str),
     /// An incremental change: servers join, leave, or change their role or addresses.
     Some {
-        /// `server.N=...`, separated by commas; each with a client address.
+        /// The `server.N=...` lines of the servers to add or change, separated by commas. Each must include a client
+        /// address.
         joining: Option<&'a str>,
         /// Comma-separated server ids. Ids of non-members are ignored.
         leaving: Option<&'a str>,
@@ -65,7 +66,7 @@ impl Membership {
         let text = text.replace(',', "\n");
         Self::parse_text(&text).map_err(|error| match error.kind {
             QuorumErrorKind::Number => ChangeRefused::Number(error.problem),
-            // Apache's parser throws on a list of only observers, as on a bad number. Report the same error.
+            // If all servers are observers, Apache fails with the same error as for a malformed number.
             QuorumErrorKind::NoVoter if text.contains("server.") => ChangeRefused::Number(error.problem),
             _ => ChangeRefused::Arguments(error.problem),
         })

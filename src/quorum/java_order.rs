@@ -7,7 +7,8 @@
 
 /// The initial table size.
 const TABLE_MIN: usize = 16;
-/// A table with fewer than `TREE_TABLE_MIN` buckets doubles when a bucket exceeds this many entries.
+/// Java also doubles the table when one bucket exceeds this many entries, but only while the table has fewer than
+/// `TREE_TABLE_MIN` buckets.
 const BUCKET_MAX: usize = 8;
 const TREE_TABLE_MIN: usize = 64;
 
@@ -48,7 +49,7 @@ mod tests {
         assert_eq!(java_order([1, 2, 3]), [1, 2, 3]);
         assert_eq!(java_order([2, 3, 17, 100]), [17, 2, 3, 100]);
         assert_eq!(java_order([15, 16, 31, 32]), [16, 32, 15, 31]);
-        // The thirteenth entry makes the table 32 wide.
+        // The 13th entry doubles the table to 32 buckets, so the key 16 moves from the first position to the last.
         assert_eq!(java_order([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 16]), [16, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
         assert_eq!(
             java_order([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16]),

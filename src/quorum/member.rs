@@ -27,11 +27,12 @@ pub struct QuorumError {
 /// The error categories that callers distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QuorumErrorKind {
-    /// A statement is not well formed.
+    /// A configuration line is not well formed.
     Form,
-    /// Two statements contradict each other.
+    /// Two configuration lines contradict each other.
     Conflict,
-    /// A server id, group id or weight is not a number. Apache throws a different exception for this.
+    /// A server id, group id or weight is not a number. This is a separate category because Apache answers a `reconfig`
+    /// with such a mistake with a marshalling error instead of bad arguments.
     Number,
     /// The configuration has no voting member.
     NoVoter,
@@ -72,8 +73,9 @@ impl fmt::Display for HostPort {
 }
 
 impl HostPort {
-    /// Normalizes an IPv6 address to Java's form, which members use to exchange configurations. Otherwise a server
-    /// whose own file spells the address differently would conclude that the leader has moved.
+    /// Builds a member's address. An IPv6 host is normalized to Java's form, which members use when they exchange
+    /// configurations. Without this, two spellings of one address would compare as different, and a server could
+    /// wrongly conclude that the leader's address has changed.
     fn of_member(host: &str, port: u16) -> Self {
         let written = Self { host: host.to_owned(), port };
         Self { host: written.java_host(), port }
@@ -233,8 +235,9 @@ impl Member {
         })
     }
 
-    /// Whether this server has no quorum address in common with `other`. `None` if either uses a wildcard host, as a
-    /// server's own line often does in a container.
+    /// Whether `self` and `other`, two definitions of one server, have no quorum address in common. `None` if either
+    /// uses a wildcard host, which cannot be compared. A server in a container often uses a wildcard host in its own
+    /// `server.N` line.
     pub(super) fn has_moved(&self, other: &Self) -> Option<bool> {
         let places = |member: &Self| -> Vec<(String, u16)> {
             let quorum = member.addresses.iter().map(|address| &address.quorum);

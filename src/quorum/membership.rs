@@ -16,7 +16,8 @@ use super::java_order::java_order;
 use super::member::{Member, QuorumError, QuorumErrorKind, java_split};
 use crate::ids::{ServerId, Zxid};
 
-/// The maximum number of members. Server ids above 254 collide in session ids, so more cannot be supported.
+/// The maximum number of members. A session id has only one byte for the server id, so more members could not create
+/// distinct session ids.
 pub const MEMBERS_MAX: usize = 255;
 
 /// The maximum length of a configuration text in bytes. A longer one does not fit in an election frame.
@@ -87,17 +88,17 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a reconfiguration created this version. Not every nonzero version comes from one. The first leader
-    /// replaces the version 0 of a hand-written configuration with the first zxid of its epoch (ZOOKEEPER-1783). That
-    /// is not a reconfiguration, because no member changes. Older Apache leaders set this version even if
-    /// `reconfigEnabled` is false.
+    /// Whether a `reconfig` created this configuration version. A test for a nonzero version would be wrong. A
+    /// hand-written configuration has version 0, and the first leader changes that to its epoch's zxid with counter 0,
+    /// although no member changes (ZOOKEEPER-1783). Older Apache leaders do so even if `reconfigEnabled` is false. The
+    /// zxid of a real `reconfig` always has a nonzero counter.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }
 
     /// Whether `other` describes an ensemble at different addresses, as happens when data is copied or restored to
-    /// other machines. Normally only the addresses of server `my_id` are compared. If its line has a wildcard host,
-    /// that comparison is impossible, and the result is true only if all other servers have moved.
+    /// other machines. Normally only the addresses of server `my_id` are compared. That is impossible if its `server.N`
+    /// line has a wildcard host. In that case the result is true only if all other servers have different addresses.
     pub fn has_moved(&self, my_id: ServerId, other: &Self) -> bool {
         let moves = |id: &ServerId| self.members.get(id)?.has_moved(other.members.get(id)?);
         moves(&my_id).unwrap_or_else(|| {

@@ -45,8 +45,8 @@ pub(super) fn spare_others() -> io::Result<()> {
 }
 
 /// Installs a seccomp filter that makes the system call `call` return `errno` without being executed. The filter
-/// applies to this thread and the threads that it starts. If `command` is given, it applies only to calls with that
-/// first argument.
+/// applies to this thread and the threads that it starts. If `command` is given, the filter intercepts only calls whose
+/// first argument equals `command`.
 ///
 /// # Errors
 /// As [`spare_others`].

@@ -66,7 +66,7 @@ impl Bell {
         Self { bits: AtomicU64::new(0), armed: AtomicBool::new(false), button }
     }
 
-    /// Sets `slot`, and wakes the owner if it is sleeping.
+    /// Sets the bit for `slot`, and wakes the bell's owner if it is sleeping.
     pub(crate) fn wake(&self, slot: u32) {
         assert!(slot < SLOTS_MAX, "slot {slot} of a bell");
         self.bits.fetch_or(1 << slot, Ordering::SeqCst);
@@ -75,7 +75,8 @@ impl Bell {
         }
     }
 
-    /// The owner calls this before sleeping. Returns false if a slot is set, and the owner must then stay awake.
+    /// Announces that the owner is about to sleep, so that the next signal writes to the wake-up descriptor. Returns
+    /// false if a slot is already set. The owner must then stay awake and handle that signal.
     pub(crate) fn arm(&self) -> bool {
         self.armed.store(true, Ordering::SeqCst);
         if self.bits.load(Ordering::SeqCst) == 0 {
@@ -117,15 +118,16 @@ impl Bell {
         unsafe { libc::read(self.event_fd(), count.as_mut_ptr().cast(), count.len()) };
     }
 
-    /// Writes to the wake-up descriptor. Errors are ignored, because neither possible cause needs a wake-up. If the
-    /// buffer is full, the descriptor is already readable. Otherwise the owner has exited.
+    /// Writes to the wake-up descriptor. A failed write is ignored, because it has only two possible causes. Either the
+    /// buffer is full, so the descriptor is already readable and will wake the owner. Or the owner has exited, so there
+    /// is no thread to wake.
     fn press(&self) {
         match &self.button {
             Button::Socket(socket) => {
                 let _ = socket.send_with_flags(&[1], libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT);
             }
             Button::Event(fd) => {
-                // An eventfd uses native byte order.
+                // An eventfd expects a 64-bit integer in native byte order.
                 let one: [u8; 8] = bytemuck::cast(1_u64);
                 // SAFETY: `one` is 8 readable bytes, as a write to an eventfd requires.
                 unsafe { libc::write(fd.as_raw_fd(), one.as_ptr().cast(), one.len()) };

@@ -5,8 +5,8 @@
 //! - It can go to sleep although tasks are ready to run, if its preemption timer expires at the wrong moment. To make
 //!   that rare, the preemption interval is long and all tasks use the default queue. If it still happens, a periodic
 //!   timer wakes the executor.
-//! - Its wakers are slow across threads and have caused bugs there. Instead, other threads wake the executor through
-//!   an ordinary socket that one of its tasks reads (`bell.rs`).
+//! - Its wakers are slow, and have caused bugs, when another thread calls them. So other threads wake the executor
+//!   through an ordinary socket that one of the executor's tasks reads (`bell.rs`).
 //! - It polls its rings only when no task is ready. So a busy task must call [`yield_now`], which waits until the rings
 //!   have been polled. An ordinary yield (returning `Pending` once) leaves the task ready and starves the sockets.
 //! - Before each sleep it interrupts the other cores to support cross-thread wakers: see `barrier.rs`.
@@ -51,20 +51,22 @@ pub struct Options {
     /// How long the executor polls its rings before it sleeps. This spinning occupies a whole core, so enable it only
     /// if the executor is pinned to a core that nothing else uses.
     pub spin: Duration,
-    /// The longest *turn* of the executor. A turn is a period in which tasks run without a pause. After this time,
-    /// glommio preempts their task queue. The module documentation explains why the default is long.
+    /// How long tasks may run without a pause before glommio preempts their task queue. One such uninterrupted run is
+    /// called a *turn* of the executor. The default is long, because a preemption at the wrong moment can make glommio
+    /// sleep although tasks are ready (see the module documentation).
     pub preempt: Duration,
     /// The period of a timer that wakes the executor regularly. If glommio loses a wake-up, the task is delayed by at
     /// most this long.
     pub tick: Duration,
-    /// The number of entries in each ring. It must exceed the number of I/O operations that complete while tasks are
-    /// running. Otherwise glommio preempts the tasks early.
+    /// The number of entries in each of the executor's io_urings. It must exceed the number of I/O operations that
+    /// complete during one uninterrupted run of tasks. Otherwise glommio preempts the tasks before the `preempt`
+    /// interval has passed.
     pub ring_depth: usize,
     /// The size of glommio's I/O buffers in bytes. glommio uses three times this amount of locked memory. Sockets do
     /// not use these buffers, so the default is the minimum.
     pub io_memory: usize,
-    /// The scheduler time slice ([`limits::take_short_turns`]). On a contended core, a thread with a shorter slice runs
-    /// sooner after a wake-up.
+    /// The time slice that the executor's thread requests from the kernel's scheduler ([`limits::take_short_turns`]).
+    /// On a contended core, a thread with a shorter slice runs sooner after a wake-up.
     pub turn: Duration,
     /// Raised if the executor ends by a panic.
     pub alarm: Option<Alarm>,
@@ -117,7 +119,7 @@ struct PanicGuard {
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
-        // Raise the alarm before closing the connections, so that the panic is known when a peer sees the close.
+        // Raise the alarm first, so that dependent threads are notified before any peer sees its connection close.
         drop(self.alarm.take());
         if thread::panicking() {
             open_sockets::shut_down_all();
@@ -186,7 +188,8 @@ pub struct Panicked {
 #[derive(Debug)]
 pub struct JoinHandle {
     worker: Worker,
-    /// Keeps the thread of a pooled executor waiting for its next job.
+    /// The job channel of a pooled executor. While this sender exists, the thread waits for another job instead of
+    /// ending.
     jobs: Option<flume::Sender<Job>>,
 }
 
@@ -303,7 +306,7 @@ fn work(
     started: &flume::Sender<Result<(), StartError>>,
     finished: &flume::Sender<()>,
 ) {
-    // Keep the guard and the channels outside the future: a panic in another task leaks everything in the future.
+    // Keep the guard and the channels outside the future below: if any task panics, that future is never dropped.
     let guard = PanicGuard::default();
     // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
     if let Err(error) = barrier::spare_others() {
@@ -388,8 +391,9 @@ fn is_einval(error: &glommio::GlommioError<()>) -> bool {
     matches!(error, glommio::GlommioError::IoError(error) if error.raw_os_error() == Some(libc::EINVAL))
 }
 
-/// Spawns a detached task on this executor. The task first runs later in this turn, never within this call. It is
-/// dropped when it completes or when the executor's future completes.
+/// Spawns a detached task on this executor. The task never starts within this call. It first runs after the calling
+/// task has returned control to the executor. The task is dropped when it completes, or when the executor's main future
+/// completes.
 ///
 /// # Panics
 /// If called outside an executor.
@@ -418,9 +422,9 @@ pub async fn sleep(duration: Duration) {
     glommio::timer::sleep(duration).await;
 }
 
-/// Lets all other ready tasks run, and lets glommio poll the rings. glommio polls only when no task is ready, so the
-/// calling task must not stay ready. It therefore signals the executor's own bell and waits until that wake-up arrives
-/// through the ring. This takes a few microseconds.
+/// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds. glommio
+/// polls only when no task is ready, so the calling task has to be really suspended. To achieve that, this function
+/// signals the executor's own wake-up mechanism (`bell.rs`) and waits until the wake-up arrives through the ring.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -435,9 +439,9 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Tracks how long a task has run since glommio last polled the rings, so that the task can yield in time. Two futures
-/// in one task can wake each other forever. Without an explicit yield, the executor would then never become idle, and
-/// so would never poll its rings.
+/// Tracks how long a task has run since glommio last polled its io_urings, so that the task can yield before it starves
+/// I/O. glommio polls only when no task is ready. But a task can stay ready forever, for example if two of its futures
+/// keep waking each other. Such a task must yield explicitly.
 #[derive(Debug, Default)]
 pub struct Shift {
     worked: Duration,
@@ -504,9 +508,9 @@ const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
 thread_local! {
-    /// `ManuallyDrop` keeps this state from being dropped after a panic. After a panic, glommio's reactor is destroyed
-    /// before the thread locals. This state holds glommio handles, and dropping those without a reactor would abort the
-    /// process.
+    /// The state of the executor that runs on this thread. It is in a `ManuallyDrop`, so that it is leaked if the
+    /// thread panics. The state holds glommio handles, and after a panic glommio's reactor is destroyed before the
+    /// thread locals. Dropping the handles without a reactor would abort the process.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
 }
 
@@ -516,7 +520,7 @@ pub(crate) struct Local {
     slots: RefCell<Slots>,
     room: RefCell<Vec<Waker>>,
     yielding: RefCell<Vec<Waker>>,
-    /// Counts the wake-ups of [`YIELD_SLOT`].
+    /// Counts the wake-ups of [`YIELD_SLOT`]. A task that has yielded resumes when this count changes.
     turn: Cell<u64>,
     /// Counts how often the executor waited for its bell and was then woken through the ring. A change in this count
     /// shows that glommio has polled the rings.

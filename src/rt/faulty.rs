@@ -1,6 +1,7 @@
 //! Disk fault injection for tests of whole processes: the n-th write or sync fails or hangs.
 //!
-//! A failed operation is not executed, which is the worst case of EIO. All other operations go to the wrapped disk.
+//! An operation that is made to fail is not executed at all, which simulates the worst outcome of an EIO. All other
+//! operations go to the wrapped disk.
 
 use std::str::FromStr;
 use std::thread;

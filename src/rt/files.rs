@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::time::WallTime;
 
-/// A file that appears under its final name only once it is complete. Only its owner can read it. It is removed if it
-/// is dropped before the commit.
+/// A file that appears under its final name only once it is complete. Only the user who owns the file can read it.
+/// Dropping this value without calling `commit` removes the file.
 pub struct NewFile {
     path: PathBuf,
     file: File,
@@ -41,7 +41,7 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        // After a commit, the temporary name no longer exists.
+        // Remove the uncommitted file. After a commit this fails harmlessly, because the temporary name is gone.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -69,8 +69,8 @@ pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 /// State that both sides share in addition to the queue.
 struct Shared {
     /// Set if the receiver is about to wait, which means that the next sender must wake it. The receiver sets this flag
-    /// before it checks the queue for the last time. If a message is sent at the same moment, the queue's lock ensures
-    /// that either the receiver sees the message or the sender sees this flag.
+    /// first, and then checks the queue once more before it waits. So a message that is sent at the same moment is not
+    /// missed: the queue's lock ensures that either the receiver sees the message or the sender sees this flag.
     waiting: AtomicBool,
     owner: OnceLock<Owner>,
     senders: AtomicUsize,
@@ -119,7 +119,7 @@ impl Shared {
 
 /// The sending end.
 pub struct Sender<T> {
-    /// `None` only during drop.
+    /// `None` only while the sender is being dropped.
     queue: Option<flume::Sender<T>>,
     shared: Arc<Shared>,
 }
@@ -173,7 +173,7 @@ impl<T: Send> Sender<T> {
         match self.put(message) {
             Ok(()) => Ok(()),
             Err(TrySendError::Closed(message)) => Err(SendError(message)),
-            // The receiver must wake up to free space.
+            // The inbox is full, so use `send`, which wakes the receiver and waits for space.
             Err(TrySendError::Full(message)) => self.send(message).await,
         }
     }
@@ -259,7 +259,7 @@ impl<T> Drop for Sender<T> {
 
 /// The receiving end.
 pub struct Receiver<T> {
-    /// `None` only during drop.
+    /// `None` only while the receiver is being dropped.
     queue: Option<flume::Receiver<T>>,
     shared: Arc<Shared>,
     /// The slot of the executor's bell, once bound to an executor.
@@ -336,7 +336,7 @@ impl<T: Send> Receiver<T> {
             }
             match limit {
                 None => thread::park(),
-                // The park may end early without a message. That is allowed, because `limit` is only a maximum.
+                // `park_timeout` may return early without a message. Returning 0 is then fine: `limit` is a maximum.
                 Some(limit) => {
                     thread::park_timeout(limit);
                     parked_out = true;
@@ -384,8 +384,8 @@ impl<T: Send> Receiver<T> {
                 return Err(Closed);
             }
             if is_over {
-                // Wake the receiver, so that its next call returns `Closed`. If the inbox was closed before `waiting`
-                // was set, no wake-up was sent, and the receiver could sleep in its ring forever.
+                // This call returns the last messages, so wake the receiver to call again and get `Closed`. It could
+                // otherwise sleep forever, because a close sends no wake-up unless `waiting` is set.
                 self.shared.wake_receiver();
             }
             break;

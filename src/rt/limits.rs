@@ -91,9 +91,9 @@ pub fn spawn_thread<T: Send + 'static>(
     })
 }
 
-/// Undoes the scheduling settings that a new thread inherits from its parent. It resets the time slice. It also copies
-/// the CPU affinity of the main thread, which is never pinned and so may use all cores. If that fails, the thread keeps
-/// its parent's cores, which only costs performance.
+/// Undoes the scheduling settings that the calling thread inherited from the thread that spawned it. The time slice is
+/// reset to the default. The CPU affinity is replaced by that of the main thread, which is never pinned and so may use
+/// all cores. If the affinity cannot be changed, the thread keeps the inherited cores, which only costs performance.
 fn forget_inherited() {
     set_turn(0);
     // SAFETY: an all-zero cpu_set_t is valid, and the calls read and write at most its size.
@@ -137,7 +137,7 @@ fn set_turn(nanos: u64) {
         }
         attributes.size = size;
         attributes.sched_runtime = nanos;
-        // If a container's filter rejects the call, the time slice stays unchanged.
+        // Ignore errors: if a container's seccomp filter rejects the call, the time slice just stays unchanged.
         libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
     }
 }

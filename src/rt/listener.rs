@@ -121,8 +121,8 @@ impl Listener {
     }
 
     /// Opens a second listener at `addr`, on the same port as this listener, which stays open. The server uses this to
-    /// switch between a wildcard address and a specific one. If it closed the old listener first and the new bind
-    /// failed, it would have no open port.
+    /// switch between a wildcard address and a specific one. Closing the old listener first would be unsafe: if the new
+    /// bind then failed, the server would have no open port.
     pub fn bind_beside(&self, addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
         // Both sockets need SO_REUSEPORT for the bind. Clear it afterwards, so that no second server can bind the port.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
@@ -153,7 +153,7 @@ impl Listener {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => match error.raw_os_error() {
                     Some(libc::EAGAIN) => readable(self.socket.as_fd().try_clone_to_owned()?).await,
-                    // accept(2) says to treat these errors of the new connection like EAGAIN.
+                    // The listener is still usable after these errors, so retry, as accept(2) advises.
                     Some(
                         libc::ECONNABORTED
                         | libc::EINTR
@@ -173,7 +173,7 @@ impl Listener {
 
     /// Accepts a pending connection, or returns `WouldBlock`.
     pub fn try_accept(&self) -> io::Result<Accepted> {
-        // The socket is created close-on-exec. It stays blocking, because all reads and writes use MSG_DONTWAIT.
+        // The new socket is close-on-exec. It needs no O_NONBLOCK, because all reads and writes use MSG_DONTWAIT.
         let (socket, peer) = self.socket.accept()?;
         let peer = peer.as_socket().ok_or_else(|| io::Error::other("a peer without an address"))?;
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
@@ -220,9 +220,9 @@ impl PortReservation {
 
 /// Waits until the unconnected socket `fd` is readable. For a listener, that means a connection is pending.
 ///
-/// glommio has no public API to wait for readability, so `fd` is wrapped in a glommio stream. The stream arms a poll
-/// when it adopts a descriptor, and tries to receive only after the poll completes. On a listener that receive always
-/// fails. The failure thus shows that the poll completed, so the socket is readable. Dropping the stream closes `fd`.
+/// glommio has no public API to wait for readability. As a workaround, this function wraps `fd` in a glommio stream and
+/// reads from that stream. The stream first waits until its descriptor is readable, and only then calls recv(2). On a
+/// listener, recv always fails, so the read consumes nothing and its error is ignored. Dropping the stream closes `fd`.
 async fn readable(fd: OwnedFd) {
     // SAFETY: the descriptor is open, and the stream becomes its only owner.
     let mut stream = unsafe { TcpStream::from_raw_fd(fd.into_raw_fd()) };

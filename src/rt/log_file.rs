@@ -18,7 +18,8 @@ pub struct Rotation {
     pub backups: u32,
 }
 
-/// Standard output without the lock of [`io::stdout`], so that a blocked write does not block other threads.
+/// Returns a separate handle to standard output. It bypasses the lock of [`io::stdout`], so that a blocked write does
+/// not block other threads.
 ///
 /// # Errors
 /// If the process has no free file descriptor.
@@ -63,7 +64,7 @@ struct LogFile {
 }
 
 impl LogFile {
-    /// Reopens the path if it no longer names the open file. Returns the file's length.
+    /// Reopens the path if the open file has been renamed or deleted. Returns the length of the file that is now open.
     fn follow_path(&mut self) -> io::Result<u64> {
         if let Some(metadata) = fs::metadata(&self.path).ok().filter(|metadata| inode(metadata) == self.inode) {
             return Ok(metadata.len());
@@ -73,9 +74,10 @@ impl LogFile {
         Ok(metadata.len())
     }
 
-    /// Renames the file to the first backup (`.1`). Before that, `.1` becomes `.2`, `.2` becomes `.3`, and so on. This
-    /// shifting stops at the first unused number. A rotation that fails halfway leaves such an unused number, so the
-    /// retry does not delete a second backup.
+    /// Renames the file to the first backup (`.1`). Before that, `.1` becomes `.2`, `.2` becomes `.3`, and so on, which
+    /// overwrites the oldest backup if all numbers are in use. This shifting stops at the first unused number. That
+    /// matters if a rotation fails halfway: it leaves a gap in the numbers, so the retry fills the gap instead of
+    /// overwriting another backup.
     fn rotate(&self, backups: u32) -> io::Result<()> {
         let backup = |number: u32| self.path.with_added_extension(number.to_string());
         let last = (1..backups).find(|number| !backup(*number).exists()).unwrap_or(backups);

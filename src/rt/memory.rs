@@ -51,7 +51,7 @@ impl Memory {
         let machine = kib_field(&read("/proc/meminfo")?, "MemTotal:")?;
         let groups = read("/proc/self/cgroup").zip(read("/proc/self/mountinfo"));
         let files = groups.map_or_else(Vec::new, |(groups, mounts)| limit_files(&groups, &mounts));
-        // Read the `SUMMARY` files only this once. Each read is costly, because the kernel computes statistics for it.
+        // Read the `SUMMARY` files here and never again: the kernel computes costly statistics for each read.
         let (summaries, groups): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.ends_with(SUMMARY));
         let machine = summaries.iter().filter_map(|file| read_limit(file)).fold(machine, u64::min);
         let soft = |limit: std::io::Result<Limit>| limit.map_or(u64::MAX, |limit| limit.soft);
@@ -59,7 +59,8 @@ impl Memory {
         Some(Self { machine, groups, address_space, data })
     }
 
-    /// The usage of the kind of memory that has the fewest bytes left under its limit. Reads a few small files.
+    /// Returns the usage and the limit for whichever kind of memory has the fewest bytes left: resident memory, address
+    /// space, or heap and stacks. Reads a few small files.
     pub fn usage(&self) -> Option<Usage> {
         let [all, resident, shared, _, _, data] = sizes()?;
         let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);
@@ -122,7 +123,7 @@ fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
             continue;
         }
         let Some((root, mounted)) = mounts.lines().find_map(|line| group_mount(line, is_v2)) else { continue };
-        // A container may mount only its own group. If `path` is not below the mount's root, use the mount point.
+        // Find the group's folder. A container may mount only its own group, so fall back to the mount point itself.
         let below = Path::new(path).strip_prefix(&root).unwrap_or_else(|_| Path::new(""));
         let own = mounted.join(below);
         if is_v2 {
@@ -137,7 +138,8 @@ fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
     files
 }
 
-/// The root and mount point of a cgroup mount that can limit memory.
+/// Parses one line of `mountinfo`. If it describes a cgroup mount that can limit memory, returns the mount's root and
+/// its mount point.
 fn group_mount(line: &str, is_v2: bool) -> Option<(PathBuf, PathBuf)> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mut file_system = file_system.split(' ');

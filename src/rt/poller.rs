@@ -111,7 +111,8 @@ pub fn wake_sharply() {
 /// Starts a non-blocking connect. The socket becomes writable when the attempt ends, and `take_error` reports a
 /// failure.
 ///
-/// The socket closes with a reset. Otherwise thousands of connections per minute would leave their ports in TIME_WAIT.
+/// Closing the socket sends a TCP reset, which frees its port at once. With a normal close, thousands of connections
+/// per minute would leave their ports in TIME_WAIT.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = Socket::new(Domain::for_address(address), kind, Some(Protocol::TCP))?;

@@ -19,7 +19,8 @@ use crate::rt::limits;
 /// Maximum number of concurrent lookups. Further ones fail.
 pub const LOOKUPS_MAX: usize = 64;
 
-/// The cloneable result of a lookup, with port 0.
+/// The result of a lookup. All addresses have port 0. The error is a kind and a message, because `io::Error` cannot be
+/// cloned.
 type Answer = Result<Vec<SocketAddr>, (io::ErrorKind, String)>;
 
 /// One lookup, shared by all waiting tasks.
@@ -139,7 +140,7 @@ mod tests {
             let loopback: SocketAddr = "127.0.0.1:7".parse().expect("an address");
             assert_eq!(resolver.resolve("127.0.0.1", 7).await.expect("an address"), [loopback]);
             assert_eq!(resolver.resolve("::1", 7).await.expect("an address").len(), 1);
-            // On every machine, lo is the first interface.
+            // The loopback interface `lo` has index 1 on every machine, so the expected scope id is 1.
             let scoped = SocketAddr::V6(SocketAddrV6::new("fe80::1".parse().expect("an address"), 7, 0, 1));
             assert_eq!(resolver.resolve("fe80::1%lo", 7).await.expect("an address with its zone"), [scoped]);
             let (one, other) =

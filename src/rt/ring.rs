@@ -24,15 +24,15 @@
 //! | blocking pwrite and fdatasync, without the ring | 91 - 111 | 125 |
 //! | write through the ring, without a sync (not durable) | 62 | 64 |
 //!
-//! Under load, plain system calls were the fastest way to write durably in these measurements. So if the device cannot
-//! write through its cache, a short durable write bypasses the ring and blocks the log thread. Blocking does no harm:
-//! records that arrive meanwhile must wait for the next write anyway. The completions of background work (a snapshot
-//! slice, a new segment) can be collected later. A system call also completes on the caller's core, whereas a ring
-//! write completes in a worker thread on the core that handles the disk's interrupt.
+//! Under load, plain system calls were the fastest way to write durably in these measurements. They complete on the
+//! caller's core, whereas a ring write completes in a worker thread on the core that handles the disk's interrupt. So
+//! if the device cannot write through its cache, a short durable write uses plain system calls and blocks the log
+//! thread. Blocking does no harm. Records that arrive meanwhile must wait for the next write anyway. Background
+//! operations that complete meanwhile (for a snapshot or a new segment) can be handled later.
 //!
-//! Writes longer than `CALL_LEN_MAX` always use the ring, so that the log thread can compute the next frame's CRCs
-//! during the write. This overlap pays off only for long writes. Computing the CRCs of 100 KiB takes just 20 us. For 1
-//! MiB it takes 200 us, and writing 1 MiB takes 600 us.
+//! Writes longer than `CALL_LEN_MAX` always use the ring. The log thread is then not blocked, and can compute the CRCs
+//! for its next write in the meantime. This overlap pays off only for long writes. For 100 KiB, the CRCs take just 20
+//! us, so there is little to gain. For 1 MiB, the CRCs take 200 us and the write takes 600 us.
 //!
 //! An fsync through the ring runs in a worker thread and costs two thread switches. That is acceptable for a background
 //! sync ([`Operation::Sync`]), but too slow for a commit.
@@ -40,7 +40,7 @@
 //! io_uring's registered buffers and files are not used. Their gain is smaller than the measurement noise. With
 //! registered buffers, the `storage` module could also no longer supply its own buffers.
 //!
-//! A durable write is slower (140 to 260 µs) if the file system has reserved its blocks but never written them. To
+//! A durable write is slower (140 to 260 µs) if it goes to blocks that are preallocated but have never been written. To
 //! avoid that delay, `storage` writes each log segment once in full before the log uses it.
 //!
 //! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. The
@@ -104,8 +104,8 @@ pub struct Ring {
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     under_way: [Option<UnderWay>; UNDER_WAY_MAX],
-    /// Completed writes that still need a sync. Each element holds the write's file, and the write's index in the list
-    /// of completions that is being collected.
+    /// Completed writes that still need a sync. Each element holds the file to sync and an index into the `done` list
+    /// that `collect` is filling. The index is used to add the sync's outcome to the write's completion.
     unsynced: Vec<(FileId, usize)>,
     /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
@@ -170,7 +170,7 @@ impl Ring {
                 action: "creating it",
                 source,
             })?;
-            // Lock the snapshot folder only if it is not the log folder under another path.
+            // Both paths may lead to the same folder, which must not be locked twice.
             if !is_same(folder, other) {
                 folders.push(LockedFolder::open(other, options)?);
             }
@@ -199,7 +199,7 @@ impl Ring {
             this.probe(folder)?;
             let folder = &mut this.folders[folder];
             if !folder.direct && options.durability.is_none() {
-                // Without O_DIRECT, RWF_DSYNC only moves the sync to a kernel worker thread. So sync on this thread.
+                // Without O_DIRECT, RWF_DSYNC gains nothing: a kernel worker thread does the sync. Use fdatasync.
                 folder.durability = Durability::WriteThenSync;
             }
         }
@@ -278,7 +278,8 @@ impl Ring {
         }
     }
 
-    /// Returns the offset of the first byte that differs when read back.
+    /// Writes `pattern` to the probe file and reads it back. Returns the offset of the first byte that differs, or
+    /// `None` if all bytes match.
     fn try_probe(&mut self, folder: usize, pattern: &BlockBuf) -> Result<Option<usize>, DiskError> {
         let file = self.create_in(folder, PROBE_FILE, pattern.len() as u64)?;
         let mut block = BlockBuf::zeroed(pattern.len());
@@ -397,7 +398,8 @@ impl Ring {
         }
     }
 
-    /// Syncs each file that has completed durable writes, once per file. If a sync fails, that file's writes fail too.
+    /// Syncs the files of the writes in `unsynced`, once per file. If a sync fails, that file's writes are marked as
+    /// failed in `done`.
     fn sync_written(&mut self, done: &mut [Completion]) {
         self.unsynced.sort_unstable();
         for writes in self.unsynced.chunk_by(|one, other| one.0 == other.0) {
@@ -432,8 +434,8 @@ impl Ring {
                 let result = match usize::try_from(result) {
                     Ok(written) if written == block.len() => Ok(()),
                     Ok(written) => {
-                        // A short write usually means a full disk, so write the rest to get the kernel's error. This
-                        // second write does not use RWF_DSYNC. If it succeeds, a durable write therefore needs a sync.
+                        // A short write usually means a full disk. Write the rest, so that the kernel reports the
+                        // error. The rest is written without RWF_DSYNC, so a durable write now needs a separate sync.
                         sync |= durable;
                         target.write_all_at(&block.bytes()[written..], offset + written as u64)
                     }
@@ -444,7 +446,7 @@ impl Ring {
                 }
                 let result = result.map_err(|error| disk_error("write", name, offset, &error));
                 let took = Some(since.elapsed());
-                // With write-through, write and sync cannot be timed separately.
+                // RWF_DSYNC writes and syncs in one step, so its whole duration is reported as sync time.
                 let took =
                     if durable && !sync { Took { write: None, sync: took } } else { Took { write: took, sync: None } };
                 done.push(Completion { token, block: Some(block), result, took });
@@ -464,7 +466,7 @@ impl Ring {
             }
             Kind::Free => {
                 let result = match -result {
-                    // Ignore these errors: some file systems and kernels cannot punch holes, or need free space for it.
+                    // Ignore these errors: hole punching may be unsupported, or may itself need free disk space.
                     ..=0 | libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL | libc::ENOSPC | libc::EDQUOT => Ok(()),
                     error => Err(disk_error("free", name, 0, &io::Error::from_raw_os_error(error))),
                 };
@@ -743,7 +745,7 @@ impl Disk for Ring {
         // The next `wait` reports any error.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
-            // Reset the eventfd, or the next pause would end at once. `wait` still finds the signal in the bell.
+            // Reset the eventfd, or the next pause would end at once. The bell's bits keep the signal for `wait`.
             self.bell.silence();
         }
         self.bell.disarm();

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-/// A write fails unless the file system has this many free bytes, plus twice the size of the file.
+/// The free space to leave on the file system. A write fails if the free space is less than this many bytes plus twice
+/// the size of the scratch file.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// Bytes written between two checks of the free space.

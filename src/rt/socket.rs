@@ -51,7 +51,7 @@ impl Stream {
     /// # Panics
     /// If called outside an executor.
     pub fn adopt(accepted: Accepted) -> Self {
-        // This fails if the connection was already reset, which the first read reports.
+        // Ignore errors: this call fails if the connection was already reset, and the first read reports that.
         let _ = SockRef::from(&accepted.fd).set_nodelay(true);
         open_sockets::register(accepted.fd.as_raw_fd());
         // SAFETY: the descriptor is open, and the stream becomes its only owner.
@@ -62,8 +62,8 @@ impl Stream {
     /// Connects to `peer`, and times out after `limit`.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(peer, limit).await.map_err(io::Error::from)?;
-        // If `peer` is local and has no listener, Linux may use its port as the source, so the socket reaches itself.
-        // Reject such a connection, because it would keep a server from starting on that port.
+        // If `peer` is a local port without a listener, Linux may pick that same port as the source port. The socket is
+        // then connected to itself. Reject this connection, because it would keep a server from starting on that port.
         // SAFETY: the stream owns the descriptor and lives as long as the borrow.
         let own = SockRef::from(&unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) }).local_addr()?;
         if own.as_socket() == Some(peer) {
@@ -75,14 +75,14 @@ impl Stream {
         Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })
     }
 
-    /// Makes the kernel close the connection if the peer acknowledges nothing for `limit`. An idle connection is probed
-    /// every quarter of `limit`. This does not detect a peer process that is merely stopped, because its kernel still
-    /// acknowledges.
+    /// Makes the kernel close the connection if the peer acknowledges nothing for `limit`. On an idle connection, the
+    /// kernel sends a keepalive probe every quarter of `limit`, but at most once per second. This does not detect a
+    /// peer process that is merely stopped, because the peer's kernel still sends acknowledgments.
     pub fn watch_peer(&self, limit: Duration) {
         let probe = (limit / 4).max(Duration::from_secs(1));
         let fd = self.fd();
         let socket = SockRef::from(&fd);
-        // These fail if the connection was already reset, which the first read reports.
+        // Ignore errors: these calls fail if the connection was already reset, and the first read reports that.
         let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(probe).with_interval(probe).with_retries(3));
         let _ = socket.set_tcp_user_timeout(Some(limit));
     }

@@ -78,7 +78,8 @@ fn offered_suites() -> &'static [SupportedCipherSuite] {
     &OFFERED
 }
 
-/// Removes the suite's record limit. Call it once per suite, because the result is leaked.
+/// Returns a copy of the suite without rustls's limit on records per key. The copy is leaked, so call this only once
+/// per suite.
 fn unlimited(suite: &Tls12CipherSuite) -> SupportedCipherSuite {
     let CipherSuiteCommon { suite: name, hash_provider, .. } = suite.common;
     let common = CipherSuiteCommon { suite: name, hash_provider, confidentiality_limit: u64::MAX };

@@ -97,7 +97,8 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether this certificate may sign others: it has the CA flag, or its version does not support extensions.
+    /// Whether this certificate may sign other certificates. That requires the CA flag, except for certificates older
+    /// than version 3, which cannot carry the flag.
     pub fn may_sign(&self) -> bool {
         self.is_authority == Some(true) || self.version < 3
     }

@@ -103,7 +103,7 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
     let key = match ring::default_provider().key_provider.load_private_key(key) {
         Ok(key) => key,
-        // An EC key was rebuilt with the certificate's public key, so it fails to load if the two do not match.
+        // `with_public_key` added the certificate's public key to this EC key. Loading fails if they do not match.
         Err(_) if is_curve => return Err(stranger()),
         Err(error) => return Err(TlsError::Key(error.to_string())),
     };

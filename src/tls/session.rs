@@ -9,9 +9,9 @@
 //! must eventually be closed ([`Session::is_worn`]).
 //!
 //! rustls enforces the AES-GCM limit by counting records, and assumes that each has the maximum size of 16 KiB. So it
-//! would close a TLS 1.2 connection after 2^24 responses, however short. At 10,000 requests per second, that happens
-//! after half an hour. This module instead counts the blocks actually encrypted, so the same connection lasts for two
-//! days.
+//! would close a TLS 1.2 connection after 2^24 responses, even if they are short. At 10,000 requests per second, that
+//! happens after half an hour. This module instead counts the blocks actually encrypted. With responses of about 128
+//! bytes, the same connection then lasts for two days.
 
 use std::io::{Read, Write};
 
@@ -58,7 +58,8 @@ impl Session {
         Self { tls: connection.into(), blocks_left: acceptor.key_blocks_max() }
     }
 
-    /// Begins a handshake with the server that is reached as `host`. [`Session::unsent`] returns its first records.
+    /// Begins a client handshake with the server named `host`. Call [`Session::unsent`] to get the first records to
+    /// send.
     ///
     /// # Errors
     /// If `host` cannot be the name in a certificate.
@@ -101,8 +102,8 @@ impl Session {
         Ok(Taken::Open)
     }
 
-    /// Encrypts `plain` into records of its own, one per [`RECORD_MAX`] bytes. [`Session::unsent`] returns them. No
-    /// records are produced after [`Session::take`] has failed.
+    /// Encrypts `plain` into TLS records of up to [`RECORD_MAX`] bytes each. Data from separate calls never shares a
+    /// record. [`Session::unsent`] returns the records. No records are produced after [`Session::take`] has failed.
     pub fn seal(&mut self, plain: &[u8]) {
         // Ignore errors: without a buffer limit, rustls rejects plaintext only if the connection has already failed.
         let _ = self.tls.writer().write_all(plain);
@@ -111,8 +112,8 @@ impl Session {
         self.blocks_left = self.blocks_left.saturating_sub(plain.len() as u64 / BLOCK + 2 * records);
     }
 
-    /// Whether the connection should be closed soon, because its key has reached the data limit and cannot be changed.
-    /// A delay of a few seconds is harmless.
+    /// Whether the connection should be closed soon, because its key has reached the data limit and TLS 1.2 cannot
+    /// change keys. It is safe to keep using the connection for a few more seconds.
     pub fn is_worn(&self) -> bool {
         self.blocks_left == 0 && self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2)
     }

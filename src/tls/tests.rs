@@ -268,7 +268,7 @@ fn changed_records_are_refused() {
     let mut opened = Vec::new();
     assert!(server.take(&records, &mut opened).is_err() && opened.is_empty());
     assert!(server.has_output(), "an alert");
-    // The server may still encrypt queued responses after the error. That must produce no output after the alert.
+    // After the error, the server may still call `seal` for queued responses. No record may follow the alert.
     let mut alert = Vec::new();
     server.unsent(&mut alert);
     server.seal(b"an answer");

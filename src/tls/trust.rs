@@ -71,12 +71,13 @@ impl Trust {
         &self.roots
     }
 
-    /// Verifies the two kinds of certificate that webpki cannot. One is a certificate that is itself in the trust
-    /// store. The other is a certificate older than X.509 version 3 that a CA in the store signed. Returns false for
-    /// any other certificate, which webpki must then verify.
+    /// Verifies the two kinds of certificate that webpki cannot verify. One is a certificate that is itself in the
+    /// trust store. The other is a certificate older than X.509 version 3, which must be signed directly by a CA in the
+    /// store. Returns true if the certificate is of one of these kinds and is accepted. Returns false if it is of
+    /// neither kind, and the caller must then verify it with webpki.
     ///
     /// # Errors
-    /// If such a certificate is not trusted or not valid now.
+    /// If the certificate is of one of these two kinds, but is not trusted or not valid at `now`.
     pub(super) fn vouches_directly(&self, end_entity: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let parts = parse(end_entity)?;
         let is_known = self.certificates.contains(end_entity);

@@ -1,4 +1,5 @@
-//! Counts watches for the web console. Each call counts one path, so that the caller can do other work in between.
+//! Counts watches for the web console. Each call counts the watches of only one path, so that the caller can do other
+//! work between calls.
 
 use super::slot::PathSlot;
 use super::{CHILD_ONCE, DATA_ONCE, DATA_PERSISTENT, DATA_RECURSIVE, Modes, WatchTable, Watcher};
@@ -47,7 +48,8 @@ impl WatchTable {
         self.left.get(watcher.0 as usize).map_or(0, |left| left.live)
     }
 
-    /// The path in the slot `index` and its watches, or `None` after the last slot. A free slot has no watches.
+    /// Returns the path in slot `index` of the path table, and the counts of its watches. Returns `None` if `index` is
+    /// past the last slot. For an unused slot, the path is empty and all counts are zero.
     pub fn census(&self, index: u32) -> Option<(&str, WatchCounts)> {
         let slot = PathSlot(index);
         let path = self.paths.get(slot)?;
@@ -56,7 +58,8 @@ impl WatchTable {
         Some((path, counts))
     }
 
-    /// Like [`WatchTable::census`], for the paths of one watcher. A path may occur more than once.
+    /// Like [`WatchTable::census`], but counts only the watches of `watcher`, and `index` is a position in that
+    /// watcher's own list of slots. The list can contain duplicates, so several indexes may return the same path.
     pub fn census_of(&self, watcher: Watcher, index: u32) -> Option<(&str, WatchCounts)> {
         let slot = PathSlot(*self.left.get(watcher.0 as usize)?.slots.as_slice().get(index as usize)?);
         Some((self.paths.get(slot).unwrap_or_default(), WatchCounts::of(self.paths.watchers(slot).modes(watcher))))

@@ -1,8 +1,9 @@
 //! A hash table of watched paths. Each path is stored once, in a slot with its watchers.
 //!
-//! Slots live in one vector and are reused. The index uses open addressing with linear probing and backward shift
-//! deletion. Most lookups are for unwatched paths, so the index also stores the hashes. Such a lookup then costs one
-//! cache miss instead of one per probed slot.
+//! The slots are stored in one vector and are reused. A separate index maps a path's hash to its slot, using open
+//! addressing with linear probing and backward shift deletion. Each index entry also stores the hash, so a lookup can
+//! skip other paths without reading their slots. This matters because most lookups are for unwatched paths: such a
+//! lookup costs one cache miss instead of one per probed slot.
 //!
 //! Invariants: a slot is in the index if and only if it is in use; the index is at most three quarters full; there are no
 //! tombstones, so a table that has emptied is as fast as a new one.
@@ -31,7 +32,7 @@ pub(super) struct IndexEntry {
 /// Marks a free index entry.
 const NO_SLOT: PathSlot = PathSlot(u32::MAX);
 const FREE: IndexEntry = IndexEntry { slot: NO_SLOT, hash: 0 };
-/// Bytes of a path that are hashed at once.
+/// Paths are hashed in blocks of this many bytes, so that a long path and its ancestors can share the work of hashing.
 const BLOCK: usize = 256;
 /// The index does not shrink below this length.
 const INDEX_MIN: usize = 16;
@@ -85,7 +86,8 @@ impl Paths {
         self.hash_prefix(&self.states(path), path)
     }
 
-    /// The hash of a path or one of its ancestors, given the [states](Self::states) of the path.
+    /// Returns the hash of `prefix`, which is either a path or one of its ancestors. `states` must be the
+    /// [states](Self::states) of the full path. With them, only the last block of `prefix` remains to be hashed.
     fn hash_prefix(&self, states: &[u64], prefix: &str) -> u32 {
         let hash = match prefix.len().saturating_sub(1) / BLOCK {
             0 => self.hasher.hash_one(prefix),
@@ -94,7 +96,8 @@ impl Paths {
         upper_half(hash)
     }
 
-    /// The hasher's state after each block of `path` except the last. Empty for a path of at most one block.
+    /// Returns the running hash after each block of `path` except the last block. Element `i` covers blocks 0 to `i`.
+    /// The result is empty for a path of at most one block.
     fn states(&self, path: &str) -> Vec<u64> {
         let blocks = path.len().saturating_sub(1) / BLOCK;
         let mut state = 0;
@@ -110,8 +113,9 @@ impl Paths {
 
     /// The watched ancestors of `path`, nearest first.
     ///
-    /// A path of n bytes can have n / 2 ancestors. Hashing or comparing each from its start would take quadratic time.
-    /// The ancestors therefore share the hash of their common blocks, and [`Prefixes`] avoids repeated comparisons.
+    /// A path of n bytes can have n / 2 ancestors. Hashing or comparing each ancestor from its first byte would take
+    /// quadratic time. So each block of `path` is hashed once and the result is reused for all ancestors, and
+    /// [`Prefixes`] avoids repeated comparisons.
     pub(super) fn above(&self, path: &str) -> impl Iterator<Item = PathSlot> {
         let states = self.states(path);
         let mut previous = None;
@@ -122,7 +126,9 @@ impl Paths {
         })
     }
 
-    /// Whether `slot` holds `ancestor`. `previous` is the slot of a longer ancestor of the same path, if one is watched.
+    /// Whether the path stored in `slot` equals `ancestor`. `previous` is the slot of the watched ancestor that `above`
+    /// found last, if any. That ancestor is longer, so a known prefix of it with the right length must equal
+    /// `ancestor`, and needs no comparison.
     #[inline]
     fn is_ancestor(&self, slot: PathSlot, ancestor: &str, previous: Option<PathSlot>) -> bool {
         let stored = self.path(slot);
@@ -200,8 +206,8 @@ impl Paths {
         self.entries.get(slot.0 as usize).map(|entry| &*entry.path)
     }
 
-    /// The watchers of a slot. Empty if the slot no longer exists: a watcher's list may refer to slots that were freed
-    /// when the table emptied.
+    /// The watchers of a slot, or an empty set if the slot no longer exists. The table frees all slots when its last
+    /// path is removed, but a watcher's own list of slots may still refer to them.
     pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {
         const NOBODY: &Watchers = &Watchers::NONE;
         self.entries.get(slot.0 as usize).map_or(NOBODY, |entry| &entry.watchers)
@@ -304,7 +310,8 @@ fn parent(path: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// The slots are reused for paths of another branch, which have the same lengths.
+    /// Adds and removes long paths under `/aaa...` and `/bbb...` at random. A freed slot is thus reused for a different
+    /// path of the same length, which `above` must not mistake for the slot's previous path.
     #[test]
     fn long_ancestors_are_found_while_watches_come_and_go() {
         let levels =
@@ -326,7 +333,8 @@ mod tests {
         }
     }
 
-    /// `above` asks only about slots with the right hash, so each rejection here stands for a hash collision.
+    /// Simulates hash collisions. `above` calls `is_ancestor` only for a slot whose hash matches, so passing a slot
+    /// that holds a different path has the same effect as a collision.
     #[test]
     fn a_path_with_the_same_hash_is_no_ancestor() {
         let [short, middle, long, foreign] = ["/a".repeat(200), "/a".repeat(300), "/a".repeat(400), "/b".repeat(200)];

@@ -3,9 +3,9 @@
 //! An event must find the watched ancestors of its path. Equal hashes do not prove that two paths are equal, so each
 //! match needs a comparison. If all ancestors of a path of 16 KB are watched, these comparisons read 64 MB per event.
 //!
-//! The search starts at the nearest ancestor. Suppose that it has confirmed one watched path as an ancestor. A prefix
-//! of that path is then a prefix of the event's path, too. So each watched path remembers the last prefix that was
-//! found for it, and later events skip that comparison.
+//! The search starts at the nearest ancestor. Suppose that an event on `/a/b/c` has confirmed the watched path `/a/b`
+//! as an ancestor. If `/a` is already known to be a prefix of `/a/b`, it is also a prefix of `/a/b/c`, and needs no
+//! comparison. So each long watched path remembers the last prefix that was found for it, for use by later events.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -45,8 +45,8 @@ impl Prefixes {
         self.by_slot.remove(&slot);
     }
 
-    /// Whether the path in `shorter` is a prefix of the path in `longer`. Calls `compare` unless an earlier call has
-    /// found that it is.
+    /// Whether the path in `shorter` is a prefix of the path in `longer`. If `shorter` is the prefix that is remembered
+    /// for `longer`, returns true at once. Otherwise calls `compare` for the answer, and remembers a positive one.
     ///
     /// # Panics
     /// If one of the paths was not [added](Self::add).

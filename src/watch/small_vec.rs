@@ -1,4 +1,5 @@
-//! A small vector of `u32`. Up to four values are stored inline and more on the heap. It is no larger than a `Vec`.
+//! A small vector of `u32`. Up to four values are stored inline, and a longer list is stored on the heap. The type
+//! itself is the same size as a `Vec`.
 
 /// The inline capacity.
 pub(super) const FEW: usize = 4;
@@ -59,7 +60,8 @@ impl SmallVec32 {
         self.insert(self.as_slice().len(), value);
     }
 
-    /// Removes and returns the values after the first `kept`. An inline list is taken whole, regardless of `kept`.
+    /// Keeps the first `kept` values, and removes and returns the rest. If the values are stored inline, removes and
+    /// returns all of them, regardless of `kept`.
     pub(super) fn take_behind(&mut self, kept: usize) -> Self {
         match self {
             Self::Many(values) if kept > 0 => Self::Many(values.split_off(kept.min(values.len()))),
@@ -78,8 +80,8 @@ impl SmallVec32 {
             }
             Self::Many(values) => {
                 values.retain(|value| keep(*value));
-                // Move inline only at half the inline capacity, so that a list near the limit does not switch back and
-                // forth.
+                // Return to inline storage only at half its capacity. Otherwise a list whose length stays near `FEW`
+                // would keep moving between the heap and inline storage.
                 if values.len() <= FEW / 2 {
                     let mut few = [FREE; FEW];
                     few[..values.len()].copy_from_slice(values);

@@ -186,7 +186,8 @@ impl<'a> AclList<'a> {
         (0..count).map(move |_| Acl::decode(&mut reader).expect("an AclList is checked when it is made"))
     }
 
-    /// The entries, each with its byte offset for [`Self::name_at`].
+    /// Iterates over the entries, each with its byte offset in the encoded list. Pass the offset to [`Self::name_at`]
+    /// to read that entry's scheme and id again later.
     ///
     /// # Panics
     /// If the list is longer than 4 GB.

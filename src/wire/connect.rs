@@ -15,7 +15,7 @@ pub const PASSWORD_LEN: usize = 16;
 pub struct ConnectRequest<'a> {
     /// Always 0 so far.
     pub protocol_version: i32,
-    /// The newest zxid that the client has seen. A server that lags behind it must reject the connection.
+    /// The newest zxid that the client has seen. A server that has not reached this zxid must reject the connection.
     pub last_zxid_seen: Zxid,
     /// The requested session timeout, in milliseconds.
     pub timeout_ms: i32,

@@ -85,8 +85,9 @@ pub struct Hello {
     pub form: HelloForm,
     /// The dialer.
     pub server: ServerId,
-    /// The dialer's election addresses, with hosts without brackets. Decoding drops wildcards. If no address remains,
-    /// the receiver must use the one in its configuration.
+    /// The dialer's election addresses, as host and port. IPv6 hosts are stored without brackets. Decoding drops
+    /// wildcard addresses such as `0.0.0.0`. If no address remains, the receiver must look up the dialer's address in
+    /// its own configuration.
     pub addresses: Vec<(String, u16)>,
 }
 
@@ -95,7 +96,8 @@ impl Hello {
     /// The bytes after the handshake are frames or, with quorum SASL, the authentication exchange.
     ///
     /// # Errors
-    /// If the handshake is malformed. An incomplete one fails as soon as it can no longer become valid.
+    /// If the handshake is malformed. The error is returned as soon as a received field is invalid, even if the rest of
+    /// the handshake has not arrived.
     pub fn read(bytes: &[u8]) -> Result<Option<(Self, usize)>, ElectionDecodeError> {
         let mut reader = Reader::new(bytes);
         let Ok(version) = reader.i64() else { return Ok(None) };
@@ -116,7 +118,7 @@ impl Hello {
         let Ok(text) = reader.bytes(len) else { return Ok(None) };
         let text = String::from_utf8_lossy(text);
         let mut addresses = Vec::new();
-        // Like Java's `split`: trailing empty items are ignored, and other empty items are invalid addresses.
+        // Like Java's `split`, ignore trailing `|` separators. Any other empty item is an invalid address.
         for word in text.trim_end_matches('|').split('|') {
             let (host, port) = host_and_port(word).ok_or_else(|| ElectionDecodeError::Address(word.to_owned()))?;
             if !is_wildcard(host) {
@@ -151,7 +153,7 @@ impl Hello {
     }
 }
 
-/// `host:port`, an IPv6 host in brackets (`ConfigUtils.getHostAndPort`).
+/// Parses `host:port`, or `[host]:port` for an IPv6 host, like Apache's `ConfigUtils.getHostAndPort`.
 fn host_and_port(word: &str) -> Option<(&str, u16)> {
     let (host, port) = match word.strip_prefix('[') {
         Some(inner) => inner.split_once("]:")?,
@@ -218,7 +220,7 @@ impl ServerState {
     }
 }
 
-/// An election message: the sender's vote, or the established leader that it knows.
+/// An election message. It holds the sender's vote or, if the sender already has a leader, the id of that leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Notification {
     /// The sender's state.
@@ -241,11 +243,11 @@ pub struct Notification {
 impl Notification {
     /// Reads the payload of a frame.
     ///
-    /// | bytes | from | |
+    /// | payload bytes | sent by ZooKeeper | decoding |
     /// |---|---|---|
     /// | 28 | up to 3.3 | version 0; the peer epoch is taken from the zxid |
     /// | 36 | 3.4.0 to 3.4.5 | rejected, as by Apache since 3.5, because the version field is missing |
-    /// | 40 | 3.4.6 to 3.4.14 | version 1, decoded as version 0 |
+    /// | 40 | 3.4.6 to 3.4.14 | sent as version 1, but decoded as version 0: the version field is not read |
     /// | 44 + n | 3.5.0 and later | version 2 with a configuration; trailing bytes are ignored |
     ///
     /// # Errors

@@ -51,7 +51,7 @@ impl RequestHeader {
 pub struct ReplyHeader {
     /// The id of the request being answered.
     pub xid: Xid,
-    /// For a write, its transaction; for a read, the last transaction that it could see.
+    /// For a write, the zxid of its transaction. For a read, the zxid of the last transaction that the read could see.
     pub zxid: Zxid,
     /// The result code. An error reply has no body.
     pub err: ErrorCode,

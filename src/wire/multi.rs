@@ -112,13 +112,15 @@ pub fn decode_multi<'a>(reader: &mut Reader<'a>) -> Result<Vec<MultiOp<'a>>, Dec
     }
 }
 
-/// The indexes of the `create2` operations in a multi, in ascending order. The results of these operations must include
-/// a stat. The indexes are needed because the transaction alone may not show that the client requested `create2`.
+/// Returns the indexes of the `create2` operations in a multi, in ascending order. An ensemble logs these operations as
+/// plain `create`, but their results must still include a stat. The server that replies to the client therefore has to
+/// remember which operations were `create2`.
 pub fn create2s(ops: impl IntoIterator<Item = OpCode>) -> Vec<u32> {
     (0..).zip(ops).filter(|(_, op)| *op == OpCode::CREATE2).map(|(place, _)| place).collect()
 }
 
-/// Like `create2s`, for an encoded request. Stops at a malformed operation, which has no result.
+/// Like `create2s`, but takes the encoded body of a multi request. Ignores a malformed operation and all operations
+/// after it.
 pub fn create2s_of(body: &[u8]) -> Vec<u32> {
     let mut reader = Reader::new(body);
     create2s(std::iter::from_fn(|| {

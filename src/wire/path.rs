@@ -15,7 +15,7 @@ pub fn is_valid(path: &str) -> bool {
     if bytes == b"/" {
         return true;
     }
-    // Fast path: every write runs this and nearly all paths are ASCII, so check many bytes at once.
+    // Every write calls this, and nearly all paths are ASCII. This fold can check many bytes at once.
     let is_plain = bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     bytes.first() == Some(&b'/')
         && (is_plain || path.chars().all(is_allowed))
@@ -27,8 +27,8 @@ const fn begins_name(rest: &[u8]) -> bool {
     !matches!(rest, [] | [b'/', ..] | [b'.'] | [b'.', b'/', ..] | [b'.', b'.'] | [b'.', b'.', b'/', ..])
 }
 
-/// The characters that Apache accepts. It checks UTF-16 units and rejects surrogates, which excludes everything outside
-/// the Basic Multilingual Plane.
+/// Whether Apache accepts `c` in a path. Apache checks UTF-16 units and rejects surrogates, so it rejects every
+/// character outside the Basic Multilingual Plane.
 const fn is_allowed(c: char) -> bool {
     matches!(c, '\u{20}'..='\u{7e}' | '\u{a0}'..='\u{d7ff}' | '\u{f900}'..='\u{ffef}')
 }

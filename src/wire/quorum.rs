@@ -1,13 +1,14 @@
 //! The packets between a leader and its learners (Apache's `QuorumPacket` and `LearnerInfo`; `Leader` defines the
 //! types).
 //!
-//! The stream is raw jute without framing: a packet ends with its last field. [`PacketReader`] takes bytes from the
-//! socket and returns complete packets. It trusts no length field and allocates only for bytes that have arrived. It
-//! buffers at most one maximum-size packet plus the last push. Packet data is a slice of the read buffer, so a proposal
-//! is passed on to the log and the tree without a copy.
+//! The stream is raw jute without a length prefix per packet, so a packet's end is found only by parsing its fields.
+//! [`PacketReader`] takes bytes from the socket and returns complete packets. It trusts no length field and allocates
+//! only for bytes that have arrived. It buffers at most one maximum-size packet plus the bytes of the latest `push`
+//! call. Packet data is a slice of the read buffer, so a proposal is passed on to the log and the tree without a copy.
 //!
-//! A SNAP packet is followed by a snapshot body, which is not a packet. The caller takes the buffered bytes with
-//! [`PacketReader::take_rest`], and pushes back any that follow the end of the snapshot.
+//! A SNAP packet is followed by a snapshot body, which is not a packet. To read the snapshot, the caller takes the
+//! buffered bytes out of the reader with [`PacketReader::take_rest`]. Bytes after the end of the snapshot belong to the
+//! next packet, so the caller must push them back into the reader.
 
 use std::fmt;
 
@@ -23,9 +24,9 @@ use crate::ids::{HistoryId, ServerId, SessionId, Zxid};
 /// more.
 pub const IDENTITIES_MAX: usize = 1024;
 
-/// Maximum total bytes of client identities that are decoded from one packet. If a forwarded request has more, it is
-/// treated as having no identities. The connection stays open, because Apache's followers do not limit the identities
-/// that they send.
+/// Maximum total size, in bytes, of the client identities that are decoded from one packet. A forwarded request that
+/// exceeds it is treated as having no identities. The leader does not close the connection, because a correct Apache
+/// follower can send such a request: Apache has no such limit.
 pub const IDENTITIES_BYTES_MAX: usize = 1 << 20;
 
 /// The protocol version: ZAB 1.0 with LEADERINFO and ACKEPOCH. Peers with an older version are rejected.
@@ -61,8 +62,9 @@ packet_types! {
     ACK = 3;
     /// Leader to follower: the proposal is committed.
     COMMIT = 4;
-    /// Both directions: a heartbeat. The learner's reply lists the sessions whose clients were active. If this server
-    /// is the leader, its PING lists the sessions that have moved to another server.
+    /// Both directions: a heartbeat. The learner's reply lists the sessions whose clients were active. Unlike Apache's
+    /// leader, this server also puts data in its PING: the sessions that have moved from that learner to another
+    /// server.
     PING = 5;
     /// Learner to leader: asks whether a session is alive. Leader to learner: the answer.
     REVALIDATE = 6;
@@ -167,15 +169,15 @@ pub struct LearnerInfo {
     /// The id of the transaction history that the learner's data belongs to. Unknown if the learner is an Apache
     /// server.
     pub history: HistoryId,
-    /// Whether the learner supports closing a session in several transactions. Such a learner never revives a partly
-    /// closed session. It also accepts that the leader answers requests of different sessions out of order. False for
-    /// Apache servers and for earlier releases of this server.
+    /// Whether the learner supports a leader that splits the closing of one session into several transactions. Such a
+    /// learner never lets a client resume a session that is partly closed. It also accepts that the leader answers
+    /// requests of different sessions out of order. False for Apache servers and for earlier releases of this server.
     pub ends_in_steps: bool,
 }
 
 impl LearnerInfo {
-    /// Decodes all known versions: 0, 8, 12 or 20 bytes from Apache, 28 or 32 from this server. Trailing bytes are
-    /// ignored, as in Apache.
+    /// Decodes the packet data of any known release. Apache servers send 0, 8, 12 or 20 bytes, and this server sends 28
+    /// or 32, depending on its release. Trailing bytes are ignored, as in Apache.
     pub fn decode(data: Option<&[u8]>) -> Self {
         let mut reader = Reader::new(data.unwrap_or_default());
         let server = reader.i64().ok().map(ServerId);
@@ -249,7 +251,8 @@ fn read_history(reader: &mut Reader<'_>) -> HistoryId {
     HistoryId(reader.i64().map_or(0, i64::cast_unsigned))
 }
 
-/// Appends a committed record in the form that a learner expects before NEWLEADER: PROPOSAL, then COMMIT.
+/// Appends an already committed transaction as two packets, PROPOSAL and then COMMIT. A learner expects this form while
+/// it synchronizes, before NEWLEADER.
 pub fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: &[u8]) {
     out.reserve(40 + record.len());
     out.put_i32(PacketType::PROPOSAL.0);
@@ -319,9 +322,9 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// Builds the entries for [`moved_to_bytes`] that mark a session as withheld: it is alive, but the learner may not
-/// serve it. The entries are the session's id followed by [`SessionId::NONE`]. Learners of earlier releases do not know
-/// this form, and treat the session as moved.
+/// Builds the leader's refusal of a REVALIDATE for a session that is alive, but that this learner may not serve. The
+/// refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the session's id, then
+/// [`SessionId::NONE`]. Learners of earlier releases do not know this form, and treat the session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
 }
@@ -347,7 +350,8 @@ pub fn revalidate_with_password(session: SessionId, timeout_ms: i32, password: &
     [&revalidate_to_bytes(session, timeout_ms)[..], password].concat().into()
 }
 
-/// The password in the learner's REVALIDATE, if the leader has to check it.
+/// Reads the client's password from a learner's REVALIDATE. Returns `None` if there is none: the learner includes the
+/// password only if the leader has to check it.
 pub fn revalidated_password(data: &[u8]) -> Option<Password> {
     data.get(12..)?.first_chunk().copied()
 }
@@ -376,7 +380,8 @@ pub fn decode_revalidated(data: &[u8]) -> Result<(SessionId, bool), DecodeError>
 #[derive(Debug)]
 pub struct PacketReader {
     unread: BytesMut,
-    /// Minimum number of bytes needed to complete the next packet. Avoids parsing the same prefix repeatedly.
+    /// The length that `unread` must reach before parsing is tried again. This avoids parsing the start of an
+    /// incomplete packet repeatedly.
     needed: usize,
     data_max: usize,
     /// How far the client identities (`authinfo`) of the first packet in `unread` have been scanned. They follow the
@@ -391,8 +396,8 @@ pub struct PacketReader {
 const HEAD: usize = 16;
 
 impl PacketReader {
-    /// Packets with more than `data_max` bytes of data are refused; Apache's bound is `jute.maxbuffer` plus
-    /// `zookeeper.jute.maxbuffer.extrasize` (together 2 MiB unless set).
+    /// Creates a reader that rejects packets with more than `data_max` bytes of data. For comparison, Apache's limit is
+    /// `jute.maxbuffer` plus `zookeeper.jute.maxbuffer.extrasize`, 2 MiB in total by default.
     pub fn new(data_max: usize) -> Self {
         Self { unread: BytesMut::new(), needed: HEAD + 4, data_max, skim: None, oversized: None }
     }
@@ -467,7 +472,8 @@ impl PacketReader {
         Ok(Some(finish(packet, kind, zxid, data_len, authinfo)))
     }
 
-    /// Skips oversized identities. Returns the packet once all of them have arrived.
+    /// Discards the buffered identities of a packet that exceeds `IDENTITIES_BYTES_MAX`. Once the last identity has
+    /// been discarded, returns the packet with an empty list of identities.
     fn skip_identities(&mut self) -> Result<Option<QuorumPacket>, DecodeError> {
         let Some(oversized) = &mut self.oversized else { return Ok(None) };
         let is_whole = oversized.skim.go_on(&self.unread)?;
@@ -505,9 +511,10 @@ fn finish(
 /// scanned only once, even if the packet arrives in many pieces.
 #[derive(Clone, Copy, Debug)]
 struct Skim {
-    /// Remaining strings, two per identity.
+    /// The number of strings that remain to be scanned. Each identity has two: its scheme and its id.
     texts: u64,
-    /// Offset of the next string or of the packet's end. May be beyond the received bytes.
+    /// The offset of the next string to scan or, if no string remains, of the packet's end. The bytes at this offset
+    /// may not have arrived yet.
     next: usize,
 }
 
@@ -531,7 +538,8 @@ impl Skim {
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// The offset in `skim` is relative to the start of `unread`.
+    /// The progress of skipping. Its offset `next` counts from the start of `PacketReader::unread`, which no longer
+    /// holds the packet's header and data.
     skim: Skim,
 }
 

@@ -5,7 +5,7 @@
 //! servers and earlier releases ignore:
 //! - after the digest of a transaction that changes no znode: a `createSession`, or an error with a dedicated code;
 //! - in a snapshot, in an access control list that no znode uses;
-//! - at the end of the first packets between a learner and its leader (only whether a key is in use, not the key).
+//! - at the end of the handshake packets between a learner and its leader, which only say whether a key is in use.
 
 use std::fmt;
 
@@ -65,14 +65,16 @@ pub const KEY_IN_USE: ErrorCode = ErrorCode(-9001);
 /// The code of an error transaction that withdraws the key.
 pub const KEY_WITHDRAWN: ErrorCode = ErrorCode(-9002);
 
-/// Offset of the key in a record: after the header, a four-byte body and the digest.
+/// The offset of the key in a transaction record. The key follows the header, the body and the digest. The body is
+/// always four bytes: the timeout of a `createSession`, or the code of an error.
 const OFFSET: usize = TxnHeader::LEN + 4 + TxnDigest::LEN;
 /// The ACL scheme that carries the key in a snapshot. No server supports this scheme, so no client can create such an
 /// ACL.
 const SCHEME: &str = "zoo-session-key";
 
 impl SessionKey {
-    /// The bytes that a key adds to a record.
+    /// The maximum number of bytes that a key adds to a transaction record: 18 for the key, plus padding in place of
+    /// the digest if the record has none.
     pub const LEN: usize = TxnDigest::LEN + 18;
 
     /// The same key, withdrawn.
@@ -128,8 +130,8 @@ impl SessionKey {
 impl KeyChange {
     /// The key change in a transaction record. Returns `None` for nearly all records.
     ///
-    /// An Apache leader that passes on an error transaction drops its trailing bytes, which hold the key. A withdrawal
-    /// of the key still takes effect in that case, because the error code alone identifies a withdrawal.
+    /// When an Apache leader sends an error transaction to a learner, it drops the trailing bytes, which hold the key.
+    /// A withdrawal still takes effect on that learner, because the error code alone identifies a withdrawal.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);

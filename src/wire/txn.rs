@@ -77,7 +77,8 @@ pub struct CreateTxn<'a> {
     pub acl: AclList<'a>,
     /// The znode's lifetime.
     pub kind: CreateKind,
-    /// The parent's stored cversion after the transaction. Very old logs yield -1, which means "increment by one".
+    /// The parent's stored cversion after the transaction. Very old logs lack this field. It then decodes as -1, which
+    /// means "increment the parent's cversion by one".
     pub parent_cversion: i32,
 }
 
@@ -91,7 +92,7 @@ pub enum Txn<'a> {
     },
     /// A session ends, and its ephemeral znodes are deleted.
     CloseSession {
-        /// The paths to delete. `None`, in old logs, means all ephemeral znodes of the session.
+        /// The ephemeral znodes to delete. Old logs do not list them: `None` means all ephemeral znodes of the session.
         paths: Option<Vec<Cow<'a, str>>>,
     },
     /// A znode is created.
@@ -165,7 +166,7 @@ impl<'a> Txn<'a> {
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         if op == OpCode::MULTI {
             let count = reader.count()?.unwrap_or(0);
-            // Each operation takes at least eight bytes, so the input's length caps the allocation for a forged count.
+            // `count` is untrusted. Each operation takes at least eight bytes, so the input's length caps the capacity.
             let mut txns = Vec::with_capacity(count.min(reader.rest().len() / 8));
             for _ in 0..count {
                 let op = OpCode(reader.i32()?);
@@ -294,7 +295,8 @@ impl<'a> Txn<'a> {
     }
 }
 
-/// A whole transaction: header, record, and the digest if there is one. The body of a log record and of a PROPOSAL.
+/// A whole transaction: header, body, and the digest if there is one. Both a log record and a PROPOSAL packet carry a
+/// transaction in this form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TxnRecord<'a> {
     /// Identifies the transaction: its session, zxid and time.
@@ -325,7 +327,7 @@ impl<'a> TxnRecord<'a> {
             TxnDigest::LEN.. => Some(TxnDigest { version: reader.i32()?, tree: reader.i64()?.cast_unsigned() }),
             _ => None,
         };
-        // Digest version 0 means "no digest". Such a digest is only padding before an appended key (`session_key`).
+        // Version 0 means "no digest": the bytes are zero padding that precedes a session key (see `session_key`).
         Ok(Self { header, txn, digest: digest.filter(|digest| digest.version != 0) })
     }
 

@@ -295,7 +295,7 @@ fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    // Apache has no keys with these three prefixes. Since 3.5, it reports the fsync count only in its admin server.
+    // Apache's `mntr` has none of these keys. Since 3.5, only its admin server reports the count of slow fsyncs.
     let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_fsync_threshold_exceed_count"];
     let strangers: Vec<_> = answer(Word::Mntr, &status)
         .lines()

@@ -48,7 +48,8 @@ pub fn grafana() -> Value {
     })
 }
 
-/// A choice among the values of `label`. "All" also matches series that lack the label.
+/// A dashboard variable that lets the viewer choose among the values of `label`. The choice "All" also matches series
+/// that lack the label.
 fn variable(label: &str, title: &str, selector: &str, has_all: bool) -> Value {
     json!({
         "name": label,

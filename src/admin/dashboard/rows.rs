@@ -11,8 +11,8 @@ const READS: &str = r#", operation=~"get.*|exists|multiRead""#;
 const WRITES: &str = r#", operation=~"create|create2|createContainer|createTTL|delete|setData|setACL|multi""#;
 
 /// The query for a quantile over all servers that the viewer has chosen. Prometheus stores either the native or the
-/// classic form of a histogram, so the query asks for both. `matchers` holds additional label matchers, and must be
-/// empty or start with a comma.
+/// classic form of a histogram, so the query tries both forms. `matchers` is either empty or holds additional label
+/// matchers after a leading comma, such as `, stage="sync"`.
 fn quantile(quantile: f64, histogram: &str, matchers: &str, by: &str) -> String {
     let classic_by = if by.is_empty() { "le".to_owned() } else { format!("le, {by}") };
     format!(

@@ -18,7 +18,7 @@ pub(super) fn families(status: &Status, role: Option<Mode>, start: &Checkpoint) 
         metrics.extend(catalog::of_role(status));
     }
     if role == Some(Mode::Follower) {
-        // Apache exports this gauge to Prometheus on every follower. Its `mntr` has it only on an observer master.
+        // Apache's `/metrics` has this gauge on every follower, although its `mntr` has it only on observer masters.
         metrics.push(Metric::gauge("synced_observers", 0));
     }
     metrics.into_iter().map(|metric| family(metric, start)).collect()

@@ -54,7 +54,8 @@ impl Family {
         self
     }
 
-    /// Adds one series for each value of `label`. The caller must bound their number and keep them distinct.
+    /// Adds one series for each pair of label value and metric value in `values`. The caller must limit the number of
+    /// pairs, and must not repeat a label value.
     pub(super) fn by<K: ToString, V: Into<Value>>(
         mut self,
         label: &'static str,

@@ -17,8 +17,8 @@ pub enum Format {
 impl Format {
     /// The format for a request with this `Accept` header and these `name[]` parameters.
     ///
-    /// The names select single samples, such as `fsynctime_sum`. Protobuf cannot express a part of a summary, so a
-    /// request with names always gets text.
+    /// Each `name[]` parameter selects one sample, such as `fsynctime_sum`. Protobuf can only encode a summary as a
+    /// whole, so a request with such parameters always gets the text format.
     pub fn negotiate(accept: &str, names: BTreeSet<String>) -> Self {
         let (mut protobuf, mut text) = (0.0_f32, 0.0_f32);
         for range in accept.split(',') {

@@ -5,7 +5,8 @@
 
 use crate::latency;
 
-/// The upper bounds of the classic buckets. They are the same on all servers, so that queries can add up the counts.
+/// The upper bounds of the classic histogram's buckets, in seconds. All servers use the same bounds, so that a query
+/// can add up the bucket counts of several servers.
 const CLASSIC_BOUNDS: [f64; 19] = [
     0.000_01, 0.000_025, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25,
     0.5, 1.0, 2.5, 5.0, 10.0,
@@ -40,7 +41,7 @@ impl Histogram {
             native: Vec::new(),
         };
         for (us, count) in latencies.buckets() {
-            // Use the bucket's midpoint. Values were rounded down, so the bucket really extends to `us.end() + 1`.
+            // Use the bucket's midpoint. Times are rounded down to microseconds, so the bucket ends at `us.end() + 1`.
             histogram.add((us.start() + us.end() + 1) as f64 / 2e6, count);
         }
         histogram

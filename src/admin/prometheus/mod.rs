@@ -27,8 +27,8 @@ pub use window::Window;
 use super::Status;
 use crate::time::Instant;
 
-/// All families, sorted by name. Counters must not decrease, so call
-/// [`undo_resets`](super::status::MonitorStatus::undo_resets) first.
+/// All metric families, sorted by name. Prometheus expects counters never to decrease, but `srst` resets them. The
+/// caller must therefore call [`undo_resets`](super::status::MonitorStatus::undo_resets) first.
 pub fn families(status: &Status, facts: &Facts, window: &Window, now: Instant) -> Vec<Family> {
     let mut families = apache::families(status, facts.role(), window.start(now));
     families.extend(own::families(status, facts));

@@ -32,7 +32,8 @@ pub struct Facts {
     pub process: Option<Process>,
     /// The file systems of the data and the log.
     pub disks: Vec<Disk>,
-    /// The lowest limit on the process's memory, in bytes.
+    /// The memory that the process may use, in bytes: the lowest of the machine's memory, the cgroup limits and the
+    /// process's resource limits.
     pub memory_limit: Option<u64>,
 }
 
@@ -160,7 +161,7 @@ fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
     ]
 }
 
-/// Whether this metric of `mntr` appears under a `zoo_*` name instead.
+/// Whether `/metrics` reports the `mntr` metric `name` under a `zoo_*` name instead of its original name.
 pub(super) fn renames(name: &str) -> bool {
     COUNTERS.iter().any(|(source, ..)| source.name() == name)
 }

@@ -22,7 +22,8 @@ pub struct Window {
     newest: Checkpoint,
 }
 
-/// The non-empty summaries at one moment, by name and key.
+/// A copy of all non-empty summaries at one moment. They are indexed by metric name and, if the metric has one, by
+/// namespace or learner.
 #[derive(Debug)]
 pub(super) struct Checkpoint {
     at: Instant,

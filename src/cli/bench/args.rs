@@ -49,7 +49,8 @@ pub(crate) struct BenchArgs {
     #[command(flatten)]
     pub(super) load: Option<LoadArgs>,
 
-    // Not part of `LoadArgs`, because clap treats an optional group that contains another group as absent.
+    // The TLS options are kept outside `LoadArgs` because of a clap limitation. If `LoadArgs` contained another
+    // flattened group of options, clap would always set `load` to `None`.
     #[command(flatten)]
     pub(super) tls: TlsArgs,
 }
@@ -147,7 +148,7 @@ impl Workload {
     }
 }
 
-/// One run.
+/// The options of one benchmark run.
 #[derive(Args, Clone, Debug)]
 pub(super) struct LoadArgs {
     /// The workload to run.
@@ -178,7 +179,7 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_time, help_heading = "Load")]
     pub(super) warm_up: Duration,
 
-    /// Load generator threads; one can send more than a million requests per second.
+    /// Number of load generator threads. One thread can send more than a million requests per second.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024), help_heading = "Load")]
     pub(super) threads: u32,
 

@@ -131,7 +131,8 @@ pub(super) struct Connection {
     pub(super) written_at: u64,
     /// The time from which the latency of opening the session is measured.
     pub(super) open_since: u64,
-    /// At a fixed rate: `owed` counts the requests that are due but unsent, and `made` counts those that were sent.
+    /// These two counters are used in a fixed-rate run. `owed` counts the requests that are due but not sent yet.
+    /// `made` counts the requests that were sent.
     pub(super) owed: u64,
     pub(super) made: u64,
     /// A counter for the workload's use, such as the next znode to create.

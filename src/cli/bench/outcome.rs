@@ -15,8 +15,8 @@ use super::stages::{self, Told};
 /// Identifies the format of the JSON result file.
 pub(super) const FORMAT: &str = "zoo-bench-1";
 
-/// The resolution of a percentile file, as in HdrHistogram's own files. The file has this many rows from 0 to 50 %, as
-/// many from 50 to 75 %, and so on.
+/// The resolution of a percentile file, as in HdrHistogram's own files. The file has this many rows for the percentiles
+/// from 0 to 50 %. It has the same number of rows for 50 to 75 %, for 75 to 87.5 %, and so on.
 const TICKS_PER_HALF: u32 = 5;
 
 /// One second of the measured time.

@@ -31,7 +31,7 @@ pub(super) struct Second {
     pub(super) number: u64,
     /// Whether the second is complete. If not, another report for it may follow.
     pub(super) is_whole: bool,
-    /// Pairs of latency and count.
+    /// The latencies measured in this second, as pairs of a latency and the number of responses that had it.
     pub(super) values: Vec<(u64, u64)>,
     /// Errors and wrong answers so far.
     pub(super) errors: u64,
@@ -58,7 +58,7 @@ pub(super) struct Recorder {
     pub(super) faults: Faults,
     /// Successful `headline` operations within the measurement window.
     pub(super) operations: u64,
-    /// At a fixed rate: the delay between a request's due time and its write.
+    /// In a fixed-rate run: how late requests were sent, measured from their due time to the socket write.
     pub(super) lateness: Option<Histogram<u64>>,
     pub(super) sent_bytes: u64,
     pub(super) received_bytes: u64,

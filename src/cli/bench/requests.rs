@@ -36,7 +36,7 @@ impl Layout {
         Self { scratch: format!("{root}/{scratch}"), root, pattern: Pattern::new(args.data as usize) }
     }
 
-    /// The path of a key. Placeholder 0 is its number.
+    /// The path template of a key. Placeholder 0 stands for the key's number.
     pub(super) fn key(&self) -> String {
         format!("{}/k{}", self.root, PLACES[0])
     }
@@ -46,29 +46,31 @@ impl Layout {
         self.key().replace(PLACES[0], std::str::from_utf8(&digits(number)).expect("digits are ASCII"))
     }
 
-    /// The path of a key's child. Placeholder 1 is its number.
+    /// The path template of a key's child. Placeholder 1 stands for the child's number.
     pub(super) fn key_child(&self) -> String {
         format!("{}/c{}", self.key(), PLACES[1])
     }
 
-    /// The path of a znode for the delete workload. Placeholder 0 is its number.
+    /// The path template of a znode for the delete workload. Placeholder 0 stands for the znode's number.
     pub(super) fn stock(&self) -> String {
         format!("{}/n{}", self.scratch, PLACES[0])
     }
 
-    /// The path of a connection's parent znode. Placeholder 0 is its number.
+    /// The path template of the parent below which one connection creates its znodes. Placeholder 0 stands for the
+    /// connection's number.
     pub(super) fn parent(&self) -> String {
         format!("{}/{}", self.scratch, PLACES[0])
     }
 
-    /// The path of a znode below a connection's parent. Placeholder 1 is its number.
+    /// The path template of a znode that a connection creates below its own parent znode. Placeholder 1 stands for the
+    /// new znode's number.
     pub(super) fn child(&self) -> String {
         format!("{}/{}", self.parent(), PLACES[1])
     }
 }
 
-/// Builds the template of a create request. A request has two numbers, and `place` (0 or 1) selects the one that is
-/// written into the znode's data.
+/// Builds the template of a create request. Two numbers are filled into the template for each request, for example
+/// those of a key and of its child. `place` (0 or 1) selects the number that is written into the znode's data.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
@@ -210,7 +212,7 @@ impl Requests {
     }
 }
 
-/// Whether the answer to a create is the path `HEAD/CONNECTION/NUMBER`.
+/// Checks that `body`, the response to a create, contains the path `<head><connection>/<number>`.
 pub(super) fn check_path(head: &[u8], connection: u32, number: u32, body: &[u8]) -> Result<(), &'static str> {
     let is_right = split_buffer(body).is_some_and(|(path, rest)| {
         rest.is_empty()
@@ -252,7 +254,7 @@ impl Work for Requests {
                     if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
                 let slot = Slot { since, key: connection.counter, op };
                 connection.push(template, &[connection.number, connection.counter], slot);
-                // Use a new znode name after each delete. Wrapping is safe: the earlier znodes are deleted by then.
+                // Use a new name after each delete. The counter may wrap, because earlier znodes are already deleted.
                 if connection.step == 1 {
                     connection.counter = (connection.counter + 1) % NUMBER_MAX;
                 }

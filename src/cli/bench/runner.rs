@@ -140,7 +140,7 @@ fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
 struct Made {
     /// Skip the cleanup.
     is_kept: bool,
-    /// The root and those of its ancestors that this run created.
+    /// The paths that this run created for `--root`: the root itself and any missing ancestors.
     roots: Vec<String>,
     has_keys: bool,
     /// Whether the run's temporary znodes may exist.
@@ -493,7 +493,7 @@ impl<'a> Runner<'a> {
         let records = together(&mut self.workers, works, &plan, |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
-        // Count only the time inside the window. A part can end early (work done, signal) or late (slow responses).
+        // Clamp to the measurement window: the workers may stop early (work done, signal) or late (slow responses).
         let now = self.clock();
         measured.cpu += cpu_time() - cpu;
         measured.wall_ns += now - begin;

@@ -68,7 +68,7 @@ impl Work for Closing {
     }
 }
 
-/// Yields the placeholder values for each request.
+/// An iterator with one item per request: the two numbers to fill into the request's template.
 pub(super) type Numbers = Box<dyn Iterator<Item = [u32; 2]> + Send>;
 
 /// Sends one request per entry of `numbers`, to create or remove many znodes as fast as possible.

@@ -8,11 +8,11 @@ use crate::tls::{Connector, Session};
 /// Maximum number of bytes that one `write` call encrypts. This bounds the encrypted data that waits for the socket.
 const SEAL_LEN_MAX: usize = 64 << 10;
 
-/// TLS for the connections to some servers.
+/// The TLS settings for the connections to the servers under test.
 #[derive(Debug)]
 pub(super) struct Tls {
     pub(super) connector: Connector,
-    /// The host names as given by the user, in the order of the addresses. The certificates must match these names.
+    /// Each server's host name as the user gave it, by server index. A server's certificate must match its name.
     pub(super) names: Vec<String>,
 }
 

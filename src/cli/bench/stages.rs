@@ -13,10 +13,10 @@ use crate::tls::Connector;
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Per stage: mean, percentiles, maximum and count since the server started.
+/// The statistics that a server reports for each stage: mean, percentiles, maximum and count since it started.
 const FIGURES: [&str; 6] = ["avg", "p50", "p99", "p999", "max", "cnt"];
 
-/// Figures by stage.
+/// Maps the name of a stage to its statistics, which are keyed by names such as `avg` or `p99`.
 pub(super) type Stages = BTreeMap<String, BTreeMap<String, f64>>;
 
 /// Queries a server. The result is empty if it reports no stages.

@@ -1,6 +1,7 @@
 //! Pre-encoded requests: a frame to copy, with placeholders for numbers.
 //!
-//! Every number has nine decimal digits, so all frames of one kind have the same length and need no re-encoding.
+//! Numbers in paths and data are always written with nine decimal digits. All frames of one kind therefore have the
+//! same length, and a number can be filled in without encoding the request again.
 
 use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::put_frame;
@@ -12,8 +13,9 @@ pub(super) const DIGITS: usize = 9;
 /// The largest number that fits in a placeholder.
 pub(super) const NUMBER_MAX: u32 = 999_999_999;
 
-/// The placeholders for a request's first and second number (indexes 0 and 1), for use in a path or in data. They
-/// consist of control characters, so they cannot be confused with a part of a valid path.
+/// The two placeholders that a template may contain in a path or in data. When a request is built, placeholder 0 is
+/// replaced with the first number that the caller passes, and placeholder 1 with the second. They consist of control
+/// characters, so they cannot be confused with a part of a valid path.
 pub(super) const PLACES: [&str; 2] = [PLACE_0, PLACE_1];
 const PLACE_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
 const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
@@ -22,7 +24,7 @@ const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
 #[derive(Clone, Debug)]
 pub(super) struct Template {
     frame: Vec<u8>,
-    /// The offset of each placeholder, and the index of its number.
+    /// For each placeholder: its byte offset in `frame`, and the index into the `numbers` argument of `put`.
     gaps: Vec<(usize, usize)>,
 }
 
@@ -48,9 +50,8 @@ impl Template {
         Self { frame, gaps }
     }
 
-    /// Splits the placeholders into groups of `each`, in frame order. The first group is then filled with a request's
-    /// first number, the second group with its second number, and so on. This gives each operation of a multi its own
-    /// key.
+    /// Gives each operation of a multi its own key. `each` is the number of placeholders in one operation. `put` then
+    /// fills the first `each` placeholders with `numbers[0]`, the next `each` with `numbers[1]`, and so on.
     pub(super) fn renumbered(mut self, each: usize) -> Self {
         for (at, gap) in self.gaps.iter_mut().enumerate() {
             gap.1 = at / each;
@@ -58,7 +59,7 @@ impl Template {
         self
     }
 
-    /// Bytes of the frame.
+    /// The length of the frame in bytes.
     #[cfg(test)]
     pub(super) const fn len(&self) -> usize {
         self.frame.len()

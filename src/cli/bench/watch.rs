@@ -1,7 +1,8 @@
 //! Watch fan-out: many connections watch one znode, one connection sets it.
 //!
-//! A round begins when all watches are set. The writer sets the znode, and each watcher receives the event and sets a
-//! new watch. Event latency is measured from the time the setData was written or due.
+//! The workload runs in rounds. A round begins when all watches are set. The writer sets the znode, and each watcher
+//! receives the event and sets a new watch. Event latency is measured from the time the setData was sent. In a
+//! fixed-rate run it is measured from the time the setData was due.
 
 use super::connection::{Connection, Op, Slot};
 use super::record::Recorder;

@@ -2,13 +2,14 @@
 //!
 //! The [`Work`] builds requests and checks responses. The [`Plan`] decides when to send:
 //!
-//! - *closed loop*: each connection keeps a fixed number of requests outstanding, and replaces completed ones with a
-//!   single write. Latency is measured from the time the batch was built, just before the write.
-//! - *fixed rate*: each request has a predetermined due time, spread evenly over all connections. Latency is measured
-//!   from that time, even if sending was delayed. A server stall therefore shows in every request that was due during
-//!   it (no coordinated omission).
+//! - *closed loop*: each connection keeps a fixed number of requests outstanding. When responses arrive, it sends as
+//!   many new requests in one socket write. Latency is measured from the time that batch was built, just before the
+//!   write.
+//! - *fixed rate*: each request has a predetermined due time, and the connections take turns to send. Latency is
+//!   measured from the due time, even if sending was delayed. A server stall therefore shows in every request that was
+//!   due during the stall (no coordinated omission).
 //!
-//! The clock is read once per socket read and once per wait.
+//! To keep the overhead low, the worker reads the clock only once per socket read and once per wait for events.
 
 use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
@@ -44,7 +45,7 @@ const OPENING_MAX: usize = 128;
 
 /// A workload: builds requests and checks responses.
 pub(super) trait Work {
-    /// Whether each unit of work opens a connection of its own and ends it.
+    /// Whether this is a churn workload, which repeatedly opens a connection, uses it briefly and closes it.
     const CHURNS: bool = false;
 
     /// Adds the next request to the connection's batch. Returns false if no request is ready for this connection.
@@ -97,7 +98,8 @@ pub(super) trait Work {
 pub(super) enum After {
     /// Send the next request.
     Go,
-    /// Send the next request. Also let the thread's first connection send, because it was waiting for this response.
+    /// Send the next request, and also let the thread's first connection send. The watch workload returns this when the
+    /// last watcher has set its watch, because the first connection (the writer) waits for that.
     First,
     /// The session and its connection are closed.
     Ended,
@@ -130,8 +132,8 @@ pub(super) struct Pace {
     pub(super) start: u64,
     pub(super) interval_ns: f64,
     pub(super) connections: u64,
-    /// Whether the rate applies only to each thread's first connection. The other connections then only react to that
-    /// connection's requests.
+    /// Whether the rate applies only to each thread's first connection. This is true for the watch workload, where the
+    /// first connection writes and the others only react to watch events.
     pub(super) is_of_first: bool,
 }
 
@@ -183,8 +185,8 @@ pub(super) struct Worker {
     issuing: bool,
     /// Whether opening connections is part of the workload.
     churns: bool,
-    /// At a fixed rate the connections take turns. This holds the index of the connection whose request is due next,
-    /// and the number of times that all connections have had their turn.
+    /// The position in the round-robin schedule of a fixed-rate run. The first value is the index of the connection
+    /// whose request is due next. The second is the number of completed rounds over all connections.
     turn: (usize, u64),
     /// The most recent time at which at least one connection was open.
     open_at: u64,
@@ -487,8 +489,8 @@ impl Worker {
         if self.down.is_empty() { Ok(()) } else { self.open_some(plan, record, now) }
     }
 
-    /// Reads and handles available data. Returns the time of the read, and whether the thread's first connection was
-    /// waiting for one of these responses and may now send.
+    /// Reads and handles available data. Returns the time of the read and a flag. The flag is true if a response
+    /// resulted in `After::First`, which means that the thread's first connection may now send.
     fn receive<W: Work>(
         &mut self,
         at: usize,
@@ -543,7 +545,7 @@ impl Worker {
                 After::First => is_first_waiting = true,
                 After::Go => {}
             }
-            // A short read means that the socket is drained. Stop, unless the poller has reported an EOF or an error.
+            // A short read has drained the socket. Read again only to get an EOF or error that the poller reported.
             if len < self.buffer.len() && !has_ended {
                 return Ok((now, is_first_waiting));
             }

@@ -123,7 +123,7 @@ impl Invocation {
         Ok(invocation)
     }
 
-    /// Sets one option; `None` if there is no such option.
+    /// Sets one option. Returns `Ok(None)` if there is no such option.
     fn set<'a>(
         &mut self,
         option: &str,

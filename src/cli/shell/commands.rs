@@ -335,7 +335,8 @@ fn ls(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     Ok(answer.stat(&stat, parsed.has("s")))
 }
 
-/// Prints paths as they are found: there may be millions.
+/// Lists a subtree recursively. In text mode each path is printed as soon as it is found, because there may be
+/// millions.
 fn ls_below(context: &Context<'_>, root: &str, watch: bool) -> Result<Answer, Failure> {
     let mut paths = Vec::new();
     depth_first(context.client, root, watch, &mut |path| {
@@ -380,7 +381,7 @@ fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         let stat = context.client.set_acl(path, &acl, version)?;
         return Ok(Answer::of(path).stat(&stat, parsed.has("s")));
     }
-    // Continue after an error from the server, and fail at the end.
+    // If the server rejects one znode, continue with the others, and return the first error at the end.
     let mut first_refusal = None;
     depth_first(context.client, path, false, &mut |path| {
         let Err(error) = context.client.set_acl(path, &acl, version) else { return Ok(()) };

@@ -67,7 +67,7 @@ fn members_of_file(path: &str) -> Result<String, Failure> {
     Ok(lines.join("\n"))
 }
 
-/// The version, and the servers' client addresses.
+/// Extracts the version and the servers' client addresses from the text of an ensemble configuration.
 fn client_addresses(config: &str) -> (&str, Vec<String>) {
     let mut version = "";
     let mut addresses = Vec::new();

@@ -26,7 +26,8 @@ struct Edited {
 }
 
 impl Edited {
-    /// Returns output that overwrites the line with `text`, redraws the line and restores the cursor.
+    /// Returns the terminal output that prints `text` above the line being typed. The output erases that line and
+    /// prints `text` in its place. It then redraws the prompt and the line below, and restores the cursor position.
     fn with_text_above(&self, text: &str) -> String {
         let behind_cursor = self.line.get(self.pos..).map_or(0, |rest| rest.chars().count());
         let back = if behind_cursor > 0 { format!("\x1b[{behind_cursor}D") } else { String::new() };

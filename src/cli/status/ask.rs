@@ -43,7 +43,7 @@ pub(super) fn all(addresses: Vec<HostPort>, tls: Option<&Connector>, timeout: Du
     let start = |address: HostPort| {
         let (sender, receiver) = mpsc::channel();
         let server = Server { address: address.clone(), tls: tls.cloned(), timeout };
-        // The thread is never joined, because a name lookup or a trickling response can outlast every socket timeout.
+        // Never join the thread: a name lookup or a very slow response can take longer than the socket timeout.
         let started = thread::Builder::new().spawn(move || sender.send(server.ask()).is_ok());
         (address, started.map(|_| receiver))
     };
@@ -102,8 +102,8 @@ impl Server {
         Ok(health)
     }
 
-    /// The body of the response, or null if it is not JSON. With HTTP/1.0 the body is not chunked, and ends with the
-    /// connection.
+    /// Sends a GET request, and returns the response body as JSON, or null if it is not JSON. The request uses
+    /// HTTP/1.0, so that the body is not chunked and simply ends when the connection closes.
     fn get(&self, path: &str) -> Result<Value, String> {
         let response = self.send(&format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address))?;
         Ok(response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default())
@@ -127,7 +127,7 @@ impl Server {
     }
 }
 
-/// The health that the `Mode` of `srvr` implies.
+/// Derives a server's health from the `Mode` line of its `srvr` response.
 fn of_mode(mode: &str) -> Option<Health> {
     match mode {
         "read-only" => Some(Health::new(State::ReadOnly)),

@@ -63,7 +63,7 @@ impl Verdict {
     }
 }
 
-/// Whether the server does what its role requires.
+/// Whether the server is working: it serves clients, or it is a leader with `leaderServes=no`.
 const fn works(health: &Health) -> bool {
     matches!(health.state, State::Serving | State::LeaderOnly)
 }
@@ -90,7 +90,8 @@ fn problem(answer: &Answer) -> Option<String> {
     }
 }
 
-/// Detects servers that accept writes independently of each other.
+/// Reports a conflict if several servers accept writes independently: two leaders, or a standalone server listed
+/// together with other working servers.
 fn conflict(answers: &[Answer]) -> Option<String> {
     let working =
         || answers.iter().filter_map(|answer| answer.report.as_ref().ok()).filter(|(_, health)| works(health));

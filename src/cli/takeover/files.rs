@@ -157,7 +157,7 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // Swap from the name `kept`, so that the old data ends up there. The next export deletes `version-2.new`.
+            // Swap via `kept`: a direct swap would put the old data in `version-2.new`, which the next export deletes.
             let kept = free_name(place.parent().expect("it is in one"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

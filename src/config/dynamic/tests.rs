@@ -127,7 +127,7 @@ impl Home {
         let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=5\nreconfigEnabled=true\n{first}", data_dir.display());
         fs::write(home.cfg(), text).unwrap();
         if is_read_only {
-            // Permissions do not stop root, so block the temporary file names with folders instead.
+            // Root could write to a read-only folder. To make writes fail, put a folder at each temporary file's path.
             for version in ["next", "1", "2", "3"] {
                 fs::create_dir(beside(&home.cfg(), &format!(".dynamic.{version}.tmp"))).unwrap();
             }

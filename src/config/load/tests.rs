@@ -504,7 +504,7 @@ fn the_newest_members_are_used_from_any_file() {
         notices.contains("zoo.cfg.dynamic.1a: server.N: a reconfiguration saved the members in this file"),
         "{notices}"
     );
-    // By setting the version, the operator confirms that zoo.cfg is up to date.
+    // With `version=1a`, zoo.cfg is as new as the newest saved file, so the members in zoo.cfg are used.
     let (notices, port, quorum) = load("version=1a", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 3, 2181));
     assert_eq!(notices, "");

@@ -21,7 +21,7 @@ use crate::tls::der::{Der, tag};
 
 const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
-/// 1.3.6.1.4.1.42.2.17.1.1
+/// The OID of the JKS key encryption algorithm, 1.3.6.1.4.1.42.2.17.1.1.
 const KEY_PROTECTOR: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0x01, 0x01];
 
 /// Length in bytes of a SHA-1 hash, and of a salt.

@@ -17,7 +17,7 @@ const ROUNDS_MAX: u32 = 10_000_000;
 const PBES2: &str = "1.2.840.113549.1.5.13";
 const PBKDF2: &str = "1.2.840.113549.1.5.12";
 
-/// Decrypts `data`. `algorithm` holds the items of the AlgorithmIdentifier.
+/// Decrypts `data`. `algorithm` is the content of the ASN.1 AlgorithmIdentifier: the scheme's OID and its parameters.
 pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreError> {
     let name = oid_text(algorithm.expect(tag::OID)?.body);
     let mut parameters = algorithm.sequence()?;
@@ -131,7 +131,7 @@ impl Cipher {
     }
 }
 
-/// The ids that select the purpose of a derived secret (RFC 7292, B.3).
+/// These ids tell the key derivation what to derive: a cipher key, an IV or a MAC key (RFC 7292, B.3).
 const KEY: u8 = 1;
 const IV: u8 = 2;
 const MAC: u8 = 3;
@@ -170,7 +170,7 @@ fn derive<D: Digest>(password: &[u8], salt: &[u8], rounds: u32, purpose: u8, len
     }
 }
 
-/// Verifies `content` against `mac`, the items of a PKCS#12 MacData.
+/// Verifies the MAC of `content`. `mac` holds the fields of the file's MacData structure (PKCS#12).
 pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Result<(), StoreError> {
     let mut digest = mac.sequence()?;
     let algorithm = oid_text(digest.sequence()?.expect(tag::OID)?.body);

@@ -82,7 +82,7 @@ fn damage_is_an_error_and_never_a_panic() {
             assert!(is_refused, "{name} cut at {len}");
         }
     }
-    // Corrupt each byte in turn, but only in JKS stores: verifying a PKCS#12 file's MAC that often is too slow.
+    // Corrupt each byte in turn. Skip PKCS#12 stores, because verifying their MAC once per byte is too slow.
     for name in ["server_keytool.jks", "trust.jks"] {
         let whole = file(name);
         for at in 0..whole.len() {

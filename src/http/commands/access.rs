@@ -1,4 +1,4 @@
-//! Decides who may run the commands that have an effect.
+//! Decides who may run the commands that have a side effect, such as `stat_reset`, `snapshot` and `restore`.
 
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, ORIGIN, REFERER};
@@ -27,8 +27,8 @@ pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
     host.is_none() || host != headers.get(HOST).map(|own| own.as_bytes())
 }
 
-/// Checks that the client may read or replace the whole tree, regardless of the ACLs in it. Returns the recorder
-/// for the command's audit lines.
+/// Checks that the client may run `snapshot` or `restore`. These commands read or replace the whole tree, and bypass
+/// the ACLs of its znodes. Returns the recorder that writes the command's audit records.
 ///
 /// Unlike Apache, this check ignores permissions granted to `world:anyone`. The default ACL of `/` grants all
 /// permissions to `world:anyone`, so Apache accepts any password until that ACL is changed.

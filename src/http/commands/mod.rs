@@ -61,7 +61,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, req
 async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
     if matches!(command, Command::Snapshot | Command::Restore) {
         let has_credentials = request.headers().contains_key(AUTHORIZATION);
-        // Apache sends "not serving" with status 200. Use an error status, or a backup script would save that text.
+        // Apache sends "not serving" with status 200. Send 503, or a backup script would save the error as a snapshot.
         let adjust = |refusal| match refusal {
             Refusal::NotServing if has_credentials => Refusal::CannotTransfer,
             refusal => refusal,

@@ -15,7 +15,8 @@ impl Baseline {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = observers(status);
     }
 
-    /// The observers with their counts since the last reset. A new connection counts from zero.
+    /// The observers with their packet counts since the last reset. If an observer has reconnected since the reset, its
+    /// counts cover only the new connection.
     pub(super) fn since_reset(&self, status: &Status) -> Vec<ObserverStatus> {
         let baseline = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut observers = observers(status);

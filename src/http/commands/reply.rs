@@ -14,7 +14,8 @@ pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     NotServing,
-    /// Like `NotServing`, for a client that expects to receive or restore a snapshot.
+    /// Like `NotServing`, but sent with status 503 instead of 200. It is used for `snapshot` and `restore`, so that a
+    /// script does not mistake the error for success.
     CannotTransfer,
     /// The server does not report its status in time.
     Unresponsive,
@@ -23,8 +24,8 @@ pub(super) enum Refusal {
     NotAuthenticated,
     /// The request came through a proxy, so its address or certificate does not identify the user.
     Proxied,
-    /// The `Host` header is not a name of this server. The request may come from a browser that an attacker controls by
-    /// DNS rebinding, so its address is not trusted.
+    /// The `Host` header is not a name of this server. An attacker's web page may have sent the request through a
+    /// user's browser (DNS rebinding), so the client's IP address is not accepted as an identity.
     UnknownHost,
     NotAuthorized,
 }

@@ -71,7 +71,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
 
 /// Sends the chunks of the request body to the worker thread. A final `None` marks the body as complete.
 async fn forward(mut body: Incoming, sender: mpsc::Sender<Option<Bytes>>, idle_timeout: Duration) {
-    // Keep reading even if the worker has rejected the file, or the client gets a TCP reset instead of the error.
+    // Read the whole body even if the worker rejects it. Otherwise the client gets a TCP reset instead of the error.
     loop {
         match timeout(idle_timeout, body.frame()).await {
             Ok(Some(Ok(frame))) => drop(sender.send(Some(frame.into_data().unwrap_or_default())).await),

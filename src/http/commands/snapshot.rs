@@ -91,7 +91,7 @@ fn stream(backup: Backup, size: u64, permit: Permit) -> Response {
     Response::new(Body::Stream(body.boxed_unsync())).with_header(CONTENT_TYPE, "application/octet-stream")
 }
 
-/// The worker's end of a [`Download`].
+/// The writer through which the worker thread sends the encoded snapshot to a [`Download`].
 struct Upstream(mpsc::Sender<Bytes>);
 
 impl Write for Upstream {

@@ -23,7 +23,7 @@ use crate::wire::acl::Id;
 /// The header with the token of a login.
 const TOKEN: &str = "x-zoo-login";
 
-/// Maximum size of a login request, which also bounds the memory of a login.
+/// Maximum size of a login request. It also limits the memory that the server needs to store one login.
 const LOGIN_BYTES_MAX: usize = 4096;
 
 /// Returns the user's identities. Fails if the client port would reject a client with these identities.
@@ -89,7 +89,8 @@ fn is_sufficient(options: &Options, identities: &[Id<'_>]) -> bool {
     enforced.is_empty() || identities.iter().any(|id| enforced.contains(id.scheme.as_ref()))
 }
 
-/// The identities of the connection and of the login.
+/// The identities that the connection provides (IP address and certificate), plus those of the user's login if the
+/// request has a login token.
 fn identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
     let mut identities = connection_identities(context, peer, request)?;
     if let Some(token) = request.headers().get(TOKEN) {
@@ -105,7 +106,7 @@ fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> R
     if !options.policy.may_browse {
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
-    // The host check needs a status sample. If there is none, fail with the real cause instead of `UNKNOWN_HOST`.
+    // `origin::check` needs a status sample. If there is none, report why, instead of a misleading `UNKNOWN_HOST`.
     lock(&context.console.history).latest()?;
     origin::check(context, request.headers())?;
     admit(options, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))

@@ -29,11 +29,12 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A four-letter command that needs no status from the shards. The result of every status query includes the current
-/// tree, so a query for this command is a cheap way to get only the tree.
+/// The four-letter command to query when only the tree is needed. Every status query returns the current tree. A query
+/// for `gtmk` is cheap, because it needs no status from the shards.
 pub(super) const TREE_ONLY: Word = Word::Gtmk;
 
-/// A session with its connection. Either one may be missing.
+/// One row of the session list. It shows a session with its connection, a session without a connection to this server,
+/// or a connection that has no session yet.
 struct Row {
     session: SessionId,
     /// `None` for a session that is not connected to this server.

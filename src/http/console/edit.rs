@@ -1,7 +1,8 @@
 //! Changes znodes for the tree browser (`admin.console.write=true`).
 //!
-//! Each edit is a short client session over a socket pair. The shard sees the browser's address and the user's
-//! identities. So ACLs, quotas, replication and the audit log apply as for any other client.
+//! For each edit, the console opens a short ZooKeeper session to this server over a Unix socket pair. The shard treats
+//! it as a client with the browser's address and the user's identities. ACLs, quotas, replication and the audit log
+//! therefore apply as for any other client.
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,7 +37,7 @@ const EDIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of entries in an ACL.
 const ACL_ENTRIES_MAX: usize = 1024;
 
-/// The room in a request body for the fields other than the data.
+/// How many bytes the body of an edit request may have in addition to the Base64-encoded znode data.
 const FIELDS_BYTES_MAX: usize = 64 << 10;
 
 /// `POST edit` with `op` (`create`, `set`, `acl` or `delete`), `path` and the fields of that operation.
@@ -109,7 +110,7 @@ fn encode(form: &Form) -> Result<(OpCode, Vec<u8>), Failure> {
     Ok((op, body))
 }
 
-/// Parses the fields `acl`, each `PERMISSION_BITS:SCHEME:ID`.
+/// Parses the ACL in a form. The form has one `acl` field for each entry, in the format `PERMISSION_BITS:SCHEME:ID`.
 fn acl(form: &Form) -> Result<AclList<'static>, Failure> {
     let parse = |text: String| {
         let (perms, id) = text.split_once(':')?;

@@ -1,7 +1,8 @@
 //! This server's metrics and events of the last hour, kept in bounded memory.
 //!
-//! The server's histograms are cumulative. A point holds the difference between two samples, so its percentiles
-//! describe only that interval. Points are stored as JSON, because the page is their only reader.
+//! The history consists of points, which the page plots in its charts. The server's histograms are cumulative, so each
+//! point holds the difference between two samples. Its percentiles then describe only the interval between these
+//! samples. Points are stored as JSON, because only the page reads them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -90,7 +91,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The newest sample, unless the server has not responded since.
+    /// The newest sample. Fails if there is none yet, or if the last attempt to take one failed.
     pub(super) fn latest(&self) -> Result<Arc<Sample>, Unavailable> {
         self.failure.map_or_else(|| self.latest.clone().ok_or(Unavailable::Starting), Err)
     }
@@ -105,8 +106,8 @@ impl History {
         self.latest = Some(sample);
     }
 
-    /// The points after the time `since_ms`, as a JSON array. The field `at` of each point holds its time, in
-    /// milliseconds on the same clock.
+    /// The points that are newer than `since_ms`, as a JSON array. Each point has its time in the field `at`. Both
+    /// `since_ms` and `at` are milliseconds on the server's monotonic clock.
     pub(super) fn points(&self, range: Range, since_ms: u64) -> String {
         let points = self.tracks[range as usize].points.iter().filter(|(at, _)| at.as_millis() > since_ms);
         format!("[{}]", points.map(|(_, point)| &**point).collect::<Vec<_>>().join(","))

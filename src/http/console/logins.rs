@@ -1,4 +1,5 @@
-//! The logins of the tree browser, and the limit on attempts. A login holds identities, never a password.
+//! Stores the logins of the tree browser, and limits the rate of login attempts. A stored login holds the user's
+//! identities, never the password.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -18,7 +19,8 @@ pub(super) const IDLE_MAX: Duration = Duration::from_mins(30);
 const AGE_MAX: Duration = Duration::from_hours(12);
 
 /// An address may make this many login attempts at once, and then one per [`ATTEMPT_PERIOD`]. Successful attempts count
-/// too, because the `digest` scheme accepts any password. A wrong password only yields a different identity.
+/// too, because guessing a `digest` password never causes a failed login. That scheme accepts any password, and a wrong
+/// one only yields a different identity.
 pub(super) const ATTEMPT_BURST: u32 = 10;
 pub(super) const ATTEMPT_PERIOD: Duration = Duration::from_secs(6);
 
@@ -38,7 +40,7 @@ struct Login {
 /// See the module documentation.
 pub(super) struct Logins {
     open: Vec<Login>,
-    /// When each bucket allows a full burst of attempts again.
+    /// For each rate limit bucket, the time from which its addresses may again make a full burst of login attempts.
     recovered: [Instant; BUCKETS],
     /// A random input to the hash of addresses. It keeps an attacker from picking an address that shares a victim's
     /// bucket.

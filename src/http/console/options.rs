@@ -8,7 +8,7 @@ use crate::pipeline::auth::digest_md5::Users;
 use crate::quorum::HostPort;
 use crate::tls::Acceptor;
 
-/// The console's own keys, and the rules of the client ports that it applies to its users.
+/// The console's own settings, and the client ports' access rules, which the console also applies to its users.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `admin.console.*`.
@@ -32,7 +32,8 @@ pub struct Policy {
     pub may_browse: bool,
     /// Whether the tree browser can change znodes.
     pub may_write: bool,
-    /// Further host names under which the tree browser works, in lower case. `*` matches any prefix.
+    /// Additional host names, in lower case, that a browser may use to reach the tree browser. A leading `*` matches
+    /// any prefix, as in `*.example.com`.
     pub hosts: Vec<String>,
     /// Where to ask members for their status, instead of the addresses that the console would choose.
     pub members: BTreeMap<ServerId, Endpoint>,

@@ -18,7 +18,7 @@ use super::reply::Failure;
 use super::state::lock;
 use crate::http::context::Context;
 
-/// Checks the headers of a request.
+/// Rejects a request unless its headers show that it comes from the console's own page and uses a known host name.
 pub(super) fn check(context: &Context, headers: &HeaderMap) -> Result<(), Failure> {
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let authority = header(HOST.as_str()).unwrap_or_default();

@@ -27,7 +27,7 @@ use crate::server::Reading;
 /// appears in a later response.
 const PROBE_WAIT: Duration = Duration::from_millis(300);
 
-/// How long a slow sync marks the disk as slow.
+/// After a slow log sync, the console reports the disk as slow for this long.
 const SLOW_DISK_PERIOD: Duration = Duration::from_secs(300);
 
 /// `GET member`: this server's own report. It never probes other members.
@@ -111,7 +111,7 @@ async fn members(
         }
     };
     let _ = timeout(PROBE_WAIT, all_ended).await;
-    // Read this server's zxid after the probes. An earlier value would make it seem to lag behind the leader.
+    // Read this server's zxid after the probes. With an older zxid, this server would seem to lag behind the leader.
     let (probed, own) = (peers.results(), own_report(context, sample)?);
     Ok(Evidence { own: &own, probed: &probed, ..evidence }.members())
 }
@@ -147,7 +147,8 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     })
 }
 
-/// The problems found by the health checks that are not already evident from the role.
+/// The problems that the health checks have found. States that the member's role already shows, such as an election,
+/// are left out.
 fn warnings(health: Health) -> Vec<String> {
     use State::{DiskHanging, LeaderRefused, LeaseExpired, Stuck, Unresponsive};
     let is_abnormal = matches!(health.state, DiskHanging | LeaderRefused | LeaseExpired | Stuck | Unresponsive);

@@ -31,8 +31,8 @@ impl Paging {
         }
     }
 
-    /// The requested page of `rows`, which are already filtered. An offset after the end selects the last page. It
-    /// takes linear time, because only the page is sorted.
+    /// The requested page of `rows`. The caller must have applied the filter. An offset beyond the last row selects the
+    /// last page. The function takes linear time, because it sorts only the rows of the selected page.
     pub(super) fn page<T>(
         &self,
         mut rows: Vec<T>,

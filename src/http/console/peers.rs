@@ -76,7 +76,8 @@ fn shares_host(id: ServerId, host: &HostPort, all: &Membership) -> bool {
 pub(super) enum Finding {
     /// The member's own report, and the port that sent it.
     Answered(Box<Report>, Endpoint),
-    /// The member's client port accepted a connection but did not respond, or its election port cannot be reached.
+    /// The probe failed at this address. Either the member's client port accepted a connection but did not respond, or
+    /// the connection to its election port failed.
     Missed(Miss, HostPort),
     /// Its election port accepted a connection at this time.
     Listens(Instant),
@@ -151,7 +152,7 @@ async fn examine(id: ServerId, target: Target, previous: Finding) -> Finding {
         if is_other { Err(Miss::Unintelligible) } else { Ok(Finding::Answered(Box::new(report), endpoint)) }
     };
     let (admin, client) = (target.admin.map(Endpoint::Admin), target.client.clone().map(Endpoint::Client));
-    // The admin port gives more detail than `srvr`. If it answered last time, use `srvr` only as a fallback.
+    // The admin port reports more than `srvr`. If that port answered the last probe, use `srvr` only as a fallback.
     let (by_admin, by_client) = match previous {
         Finding::Answered(_, Endpoint::Admin(_)) => match ask(admin).await {
             Ok(finding) => return finding,

@@ -65,14 +65,14 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
         stream.write_all(request.as_bytes()).await?;
         stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await
     };
-    // A reset after the response is harmless, and an incomplete response does not parse.
+    // Ignore I/O errors: a TCP reset after the response is harmless, and an incomplete response fails to parse later.
     let _ = timeout(RESPONSE_TIMEOUT, talk).await.map_err(|_| Miss::Silent)?;
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
 /// Resolves a host name on a new thread. If the lookup used one of the runtime's few workers, a dead name server would
-/// block the health checks. The lookup deliberately has no timeout. The next probe of the same member must then wait
-/// for the lookup to end, so lookup threads cannot pile up.
+/// block the health checks. The lookup deliberately has no timeout. Each member has only one probe running at a time,
+/// and that probe waits for its lookup, so lookup threads cannot pile up.
 async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);

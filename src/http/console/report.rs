@@ -13,8 +13,8 @@ const TEXT_CHARS_MAX: usize = 80;
 
 const WARNINGS_MAX: usize = 4;
 
-/// A disk counts as nearly full if two conditions hold. Its free space is less than its size divided by this number,
-/// and also less than [`DISK_FREE_ENOUGH`].
+/// A disk counts as nearly full if its free space is below this fraction (1/n) of its size, and also below
+/// [`DISK_FREE_ENOUGH`].
 const DISK_FREE_PART: u64 = 10;
 const DISK_FREE_ENOUGH: u64 = 10 << 30;
 

@@ -1,6 +1,7 @@
 //! Samples this server: every few seconds in the background, and about once per second while a page is open.
 //!
-//! A sample costs each shard one copy of its histograms, like `srvr`. The number of open pages does not change the rate.
+//! For each sample, every shard copies its histograms once, as it does for `srvr`. Open pages share the samples, so
+//! more pages do not cause more samples.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -98,7 +98,7 @@ pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) 
     read(context, peer, request, move |reader| {
         let names = reader.find(&path, Perms::READ)?.children().filter(|name| name.contains(&paging.filter));
         let row = |name: &&str| {
-            // As for `exists`, the stat of a child needs read permission on the child.
+            // Show a child's details only if the user may read that child. `exists` requires the same permission.
             let child = reader.find(&format!("{}/{name}", path.trim_end_matches('/')), Perms::READ).ok();
             json!({ "name": shortened(name), "kind": child.map(kind), "children": child.map(Znode::num_children) })
         };

@@ -126,7 +126,8 @@ fn all_serving(count: usize) -> String {
     }
 }
 
-/// How many more failures the quorum survives.
+/// A message that says whether clients can read and write, and how many more servers may fail before the quorum is
+/// lost.
 fn tolerance(members: &[MemberState], membership: &Membership) -> String {
     let voters = || members.iter().filter(|member| member.is_voter);
     if members.iter().any(|member| !member.report.warnings.is_empty()) {

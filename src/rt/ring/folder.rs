@@ -118,8 +118,8 @@ pub(super) struct LockedFolder {
 }
 
 impl LockedFolder {
-    /// Creates the folder if it is missing, and locks it. `is_changed` starts as true, so that the first sync is not
-    /// skipped. The previous server process may have renamed files without syncing the directory.
+    /// Creates the folder if it is missing, and locks it. The previous server process may have renamed files without
+    /// syncing the directory. `is_changed` therefore starts as true, so that the first directory sync is not skipped.
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
@@ -189,8 +189,9 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
 
 /// Drops a file from the page cache, so that the next read comes from the device. This matters after a failed sync: the
 /// kernel then keeps the written pages and marks them clean, although they are not on disk. A restarted server would
-/// read and trust these pages. Its own sync would skip them because they are clean, so a power failure would lose the
-/// data. Some file systems (tmpfs) ignore the request, which is harmless because they have no device.
+/// read these pages and assume that they are durable. Syncing again would not help, because a sync skips clean pages. A
+/// power failure would then lose the data. Some file systems (tmpfs) cannot drop cached pages, which is harmless
+/// because they have no device.
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {
     // A killed server may have left valid data that is not synced yet. Sync it before dropping the cache.
     file.sync_data()?;

@@ -1,4 +1,5 @@
-//! Bytes captured from a real server, the tolerated versions, and malformed input.
+//! Tests the election wire format with bytes captured from Apache ZooKeeper, with the formats of older versions, and
+//! with malformed input.
 
 use super::*;
 
@@ -19,7 +20,8 @@ mod captured {
     /// Server 1 had elected server 2 in round 20. This is its reply to a LOOKING notification from server 2.
     pub(super) const FOLLOWING: &str =
         "00000001000000000000000200000000000000000000000000000014000000000000000000000002000000b2";
-    /// Server 1 adopted the vote of a 28-byte notification: leader 2, zxid 0x500000000, round 11.
+    /// Server 1's notification after it adopted a vote that it had received in the old 28-byte format. That vote was
+    /// for leader 2, with zxid 0x500000000, in round 11.
     pub(super) const AFTER_28_BYTES: &str =
         "0000000000000000000000020000000500000000000000000000000b000000000000000500000002000000b2";
     pub(super) const CONFIG: &str = "server.1=127.0.0.1:35805:45780:participant\n\
@@ -110,7 +112,7 @@ fn handshake_forms_3720() {
     Hello { form: HelloForm::V1, ..v2 }.encode(&mut again);
     assert_eq!(again, hello_bytes(HELLO_V1, 2, "zk2:3888"));
 
-    // A lone wildcard leaves no address, so the receiver must use the one in its configuration.
+    // If the only address is a wildcard, none remains. The receiver then uses the configured address.
     assert!(read(&hello_bytes(HELLO_V1, 2, "0.0.0.0:3888")).addresses.is_empty());
     assert_eq!(read(&hello_bytes(HELLO_V1, i64::MAX, "a:1")).server, ANONYMOUS_OBSERVER);
 }
@@ -203,7 +205,8 @@ fn config_is_utf8_4787() {
     assert!(Notification::decode(&bytes).unwrap().config.unwrap().contains('\u{fffd}'));
 }
 
-/// Any input yields a value or an error. The inputs are valid messages with seeded changes, truncations and insertions.
+/// The decoders return a value or an error for any input, and never panic. The test takes valid messages and randomly
+/// changes, truncates or inserts bytes, using a fixed seed.
 #[test]
 fn decoders_are_total() {
     let valid = [

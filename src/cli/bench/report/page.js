@@ -223,7 +223,7 @@
   }
 
   function percentiles() {
-    // The axis of HdrHistogram's plotter: each additional nine takes the same width.
+    // Use the percentile axis of HdrHistogram's plotter, on which 90 %, 99 % and 99.9 % are equally far apart.
     const series = visible().map(({ run, of }) => ({
       run,
       points: of.percentiles.filter(([percentile]) => percentile < 100).map(([percentile, value]) => [1 / (1 - percentile / 100), value]),

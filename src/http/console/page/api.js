@@ -55,7 +55,7 @@ async function poll() {
   }
 }
 
-/** The indexes of the values that a point has for each series. Latencies are in microseconds. */
+/** A point holds one array for each series. These are the indexes into that array. Latencies are in microseconds. */
 const [COUNT, P50, P99, P999, MAX] = [0, 1, 2, 3, 4];
 
 const rateOf = (point, series) => ((series?.[COUNT] ?? 0) * 1000) / point.ms;

@@ -60,7 +60,7 @@ function chart(label, { format, isLog = false, isFilled = false }) {
         svg("text", { x: x(end - age), y: CHART.height - 6, "text-anchor": "middle" }, clock(wall - age).slice(0, step < 60_000 ? 8 : 5)))),
       svg("g", null, points().filter((point) => point.slowSyncs).map((point) =>
         svg("line", { class: "slow", x1: x(point.at), x2: x(point.at), y1: CHART.top, y2: floor }))),
-      // The first line is on top.
+      // Draw the lines in reverse order, so that the first line ends up on top.
       lines.toReversed().map((line) => {
         const parts = runs(points(), line.value, x, y);
         return svg("g", { class: `color-${line.color}${line.isFaint ? " faint" : ""}` },

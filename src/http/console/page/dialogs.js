@@ -90,7 +90,7 @@ const subject = (znode, note) => h("p.muted", null, h("span.code", null, znode.p
 
 function createDialog(parent, done) {
   const data = dataEditor(new Uint8Array());
-  // Without admin permission, the digests in the parent's ACL are masked and would match nobody.
+  // Without admin permission, the digests in the parent's ACL are masked, so a copy of that ACL would match nobody.
   const isMasked = !parent.may.admin && parent.acl.some((entry) => entry.scheme === "digest");
   openDialog({
     title: "Create a child",

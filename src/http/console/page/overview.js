@@ -25,7 +25,7 @@ function memberCard(member) {
   // If the report has no epoch, use the epoch of its last transaction.
   const epoch = model.state.server.isStandalone ? null : report.epoch ?? (report.zxid && Number(BigInt(report.zxid) >> 32n));
   const lag = member.lag == null ? null : member.lag ? plural(member.lag, "write") : "none";
-  // Versions matter only during a migration or an upgrade.
+  // Show the version only if the members differ, as during a migration or an upgrade.
   const versions = new Set(model.state.members.map((other) => other.report.version).filter(Boolean));
   const note = [versions.size > 1 && report.version && `${report.version}.`, member.source].filter(Boolean).join(" ");
   const pairs = [
