@@ -399,6 +399,7 @@ impl Election {
     }
 
     /// Changes the configurations. Returns whether the election has to begin again; see [`Self::vote_may_have_changed`].
+    #[must_use]
     fn adopt(&mut self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) -> bool {
         let had_vote = self.is_voter();
         self.last_seen = last_seen.filter(|next| next.version > committed.version);
@@ -425,12 +426,13 @@ impl Election {
         let same = self.membership.same_members(&membership);
         let membership = Arc::new(membership);
         let last_seen = self.last_seen.take();
-        self.adopt(Arc::clone(&membership), last_seen);
+        let has_other_vote = self.adopt(Arc::clone(&membership), last_seen);
         self.actions.push_back(ElectionAction::MembershipSeen(membership));
-        if !same {
+        let restarts = !same || has_other_vote;
+        if restarts {
             self.begin_round(now);
         }
-        !same
+        restarts
     }
 
     /// Whether this configuration's version is plausible enough to adopt it from a single vote. Versions are zxids and

@@ -952,6 +952,19 @@ fn a_wiped_server_listens_when_it_hears_that_it_has_a_vote() {
     }
 }
 
+/// Only the proposed configuration makes this observer a voter. A newer configuration with the old members then replaces
+/// that proposal.
+#[test]
+fn a_listening_server_starts_a_new_round_when_it_loses_its_proposed_vote() {
+    let mut election = Election::new(Options { reconfig_enabled: true, ..options(4, plain(3, 1)) });
+    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], false);
+    election.set_membership(at(1), plain(3, 1), Some(Arc::new(Membership { version: 5, ..(*plain(4, 0)).clone() })));
+    let round = election.round();
+    let config = Some(Membership { version: 9, ..(*plain(3, 1)).clone() }.to_text());
+    election.handle(at(2), ServerId(1), &Notification { config, ..says(Looking, 1, 5, 1) });
+    assert_eq!((election.round(), election.membership().version), (round + 1, 9));
+}
+
 #[test]
 fn an_observer_without_data_counts_the_votes_of_others() {
     let mut election = Election::new(options(4, plain(3, 1)));
