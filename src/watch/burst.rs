@@ -124,10 +124,16 @@ impl Fired {
             self.give(by_mode.heard_by(modes), watchers.words(), heard);
             return modes;
         }
-        watchers.words().fold(0, |modes, word| {
-            self.give(by_mode.heard_by(word), iter::once(word), heard);
-            modes | word & ALL
-        })
+        // Consecutive watchers often have the same modes, so reuse the previous result.
+        let (mut modes, mut events, mut all_modes) = (0, 0, 0);
+        for word in watchers.words() {
+            if word & ALL != modes {
+                (modes, events) = (word & ALL, by_mode.heard_by(word));
+                all_modes |= modes;
+            }
+            self.give(events, iter::once(word), heard);
+        }
+        all_modes
     }
 
     /// Adds `events` to the entry in `heard` of each watcher in `words`, and lists the watchers whose entry was empty.
