@@ -143,7 +143,7 @@ fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>,
             tracing::warn!(target: "server", %zxid, "restored snapshot; the old files are kept as *.replaced");
         }
         Some(Outcome::NoRoom(error)) => {
-            tracing::error!(target: "server", %error, "no space to restore, keeping the old data");
+            tracing::error!(target: "server", %error, "not enough disk space to restore the snapshot, keeping the old data");
         }
         None => {}
     }

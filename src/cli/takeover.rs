@@ -272,7 +272,7 @@ fn read(
         found.doubts.push(format!("{} does not exist. Is dataLogDir mounted?", folders.logs.display()));
     }
     for warning in &found.warnings {
-        tracing::warn!(target: "import", problem = %warning, "skipped damage in {APACHE_FOLDER}");
+        tracing::warn!(target: "import", problem = %warning, "skipped damaged data in {APACHE_FOLDER}");
     }
     if let count @ 1.. = found.deleted_ephemerals {
         tracing::warn!(target: "import", count, "deleted ephemerals whose session no longer exists");

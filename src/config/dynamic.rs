@@ -221,8 +221,8 @@ impl DynamicFiles {
             tracing::warn!(
                 target: "ensemble",
                 %error,
-                "cannot copy the ensemble's configuration to dataDir. The only copy is now in the folder that the \
-                 zoo.cfg symlink points to, and is lost if that folder is replaced"
+                "cannot copy the ensemble's configuration to dataDir; it will be lost if the target folder of the \
+                 zoo.cfg symlink is replaced"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

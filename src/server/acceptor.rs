@@ -131,7 +131,9 @@ impl Doorman {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
                 target: "client",
-                %place, "ignoring a client port from the ensemble's configuration: it is not enabled in this server's zoo.cfg"
+                %place,
+                "ignoring a client port from the ensemble's configuration: this server's zoo.cfg does not enable that \
+                 kind of port (plaintext or TLS)"
             );
             return Ok(());
         };

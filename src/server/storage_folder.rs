@@ -100,8 +100,8 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         tracing::error!(
             target: "storage",
             %damage,
-            "a snapshot is damaged, recovered all data from an older one and the log. The damaged file is kept as \
-             *.damaged until there are enough valid snapshots"
+            "skipped a damaged snapshot; all data was recovered from an older snapshot and the log. The damaged file is \
+             kept as *.damaged until there are enough valid snapshots"
         );
     }
     if let Some(torn) = &recovered.log.repairs.torn {
@@ -121,7 +121,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         );
     }
     for note in &recovered.log.repairs.notes {
-        tracing::info!(target: "storage", note, "note from log recovery");
+        tracing::info!(target: "storage", note, "transaction log recovery reported a detail");
     }
     if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
         tracing::error!(target: "storage", mismatches, %first, "tree digest differs from the digest in the log");

@@ -47,7 +47,7 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
         tracing::info!(target: "ensemble", took_ms, %zxid, "elected as leader");
         Role::Leading(Box::new(Leading::start(cx, options)))
     } else {
-        tracing::info!(target: "ensemble", leader = outcome.leader.0, took_ms, %zxid, "leader elected");
+        tracing::info!(target: "ensemble", leader = outcome.leader.0, took_ms, %zxid, "another server was elected leader");
         let is_observer = outcome.role == ServerState::Observing;
         Role::Following(Box::new(Following::start(cx, options, outcome.leader, is_observer)))
     });

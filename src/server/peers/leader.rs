@@ -194,7 +194,7 @@ impl Leader {
                     Err(error) => {
                         tracing::debug!(
                             target: "ensemble",
-                            leader = leader.0, address = %address.quorum, %error, "no connection to the leader yet"
+                            leader = leader.0, address = %address.quorum, %error, "cannot connect to the leader"
                         );
                         last = Some(error);
                     }

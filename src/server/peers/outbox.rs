@@ -252,7 +252,7 @@ impl Outbox {
                 Err(error) => {
                     tracing::warn!(
                         target: "ensemble",
-                        %error, "could not start a thread for a learner, closing its connection"
+                        %error, "cannot start the thread that synchronizes a learner, closing connection"
                     );
                     return Err(error);
                 }

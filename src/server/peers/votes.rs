@@ -443,7 +443,7 @@ impl Votes {
             tracing::warn!(
                 target: "ensemble",
                 peer = %stream.peer(), id = from.0,
-                "a peer connected with this server's id: two servers have the same myid"
+                "peer has the same myid as this server, closing connection"
             );
             return;
         }

@@ -86,7 +86,7 @@ impl State {
     pub(super) fn refused(&mut self, id: ConnectionId) {
         self.answer_handshake(id, SessionId::NONE, 0, [0; PASSWORD_LEN]);
         if let Some(connection) = self.connection(id) {
-            tracing::debug!(target: "client", peer = %connection.peer, "session refused");
+            tracing::debug!(target: "client", peer = %connection.peer, "unknown session or wrong password, closing connection");
             connection.stage = Stage::Ending;
         }
     }

@@ -358,7 +358,7 @@ impl State {
         if options.auth.ensemble.is_other(&request.scheme, request.auth.unwrap_or_default()) {
             tracing::warn!(
                 target: "client",
-                peer = %connection.peer, "the client names another ensemble (ensembleAuthName), closing connection"
+                peer = %connection.peer, "client expects a different ensemble (ensembleAuthName), closing connection"
             );
             return Flow::Close;
         }
